@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -27,6 +28,8 @@ func plainTar(t *testing.T, entries ...string) []byte {
 			h.Typeflag, h.Name, h.Mode, h.Size = tar.TypeReg, name, 0o640, int64(len(content))
 		} else if name, target, ok := strings.Cut(text, "->"); ok {
 			h.Typeflag, h.Name, h.Linkname = tar.TypeSymlink, name, target
+		} else if name, target, ok := strings.Cut(text, "~"); ok { // a hard link
+			h.Typeflag, h.Name, h.Linkname, h.Mode = tar.TypeLink, name, target, 0o640
 		}
 		if err := archive.WriteHeader(&h); err != nil {
 			t.Fatal(err)
@@ -146,6 +149,26 @@ func TestCopyInRewritesFilesInPlace(t *testing.T) {
 	}
 	if got := listTree(t, v.HostPath); got != "linked=new mounted=new other=old pipe=new" {
 		t.Error(got)
+	}
+}
+
+func TestCopyInRewritesLinkedFileOnlyWithAllItsNames(t *testing.T) {
+	for archive, want := range map[string]struct{ tree, mounted string }{
+		"a=new b~a c~a": {"a=new b=new c=new", "new"},
+		"a=new b~a b~a": {"a=new b=new c=old", "old"},
+		"a=new b~a d~a": {"a=new b=new c=old d=new", "old"},
+	} {
+		m, v := newFilledVolume(t, "a=old", "b~a", "c~a")
+		mounted, err := os.Open(filepath.Join(v.HostPath, "b"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer mounted.Close()
+		err = m.CopyIn(t.Context(), v.ID, bytes.NewReader(plainTar(t, strings.Fields(archive)...)))
+		seen, _ := io.ReadAll(mounted)
+		if tree := listTree(t, v.HostPath); err != nil || tree != want.tree || string(seen) != want.mounted {
+			t.Errorf("%s: got %q, a mount has %q, %v; want %+v", archive, tree, seen, err, want)
+		}
 	}
 }
 

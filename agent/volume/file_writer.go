@@ -9,7 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
+	"path"
+	"sync"
 
 	"github.com/cluster/cluster/internal/files/fstree"
 	"github.com/cluster/cluster/internal/files/treecopy"
@@ -46,6 +49,7 @@ func (LocalWriter) ExtractUpload(ctx context.Context, archive *os.File, dir stri
 	}
 	defer root.Close()
 	x := treecopy.NewExtractor(root)
+	x.HardLinks = sync.OnceValue(func() map[string][]string { return listHardLinks(ctx, archive) })
 	err = readSpool(ctx, archive, func(h *tar.Header, content io.Reader) error {
 		treecopy.DropXattrs(h) // those of other systems cannot be set
 		return x.Extract(h, content)
@@ -54,6 +58,18 @@ func (LocalWriter) ExtractUpload(ctx context.Context, archive *os.File, dir stri
 		return Uploaded{}, fmt.Errorf("only some files were copied: %w", err)
 	}
 	return Uploaded{Owned: x.HasDir("."), Warning: x.Warning()}, treecopy.SyncFilesystem(dir)
+}
+
+// listHardLinks returns the hard links of a stored archive by target, and keeps its read offset.
+func listHardLinks(ctx context.Context, spool *os.File) map[string][]string {
+	links, from := map[string][]string{}, bufio.NewReader(io.NewSectionReader(spool, 0, math.MaxInt64))
+	_ = treecopy.ReadArchive(ctx, from, func(h *tar.Header, _ io.Reader) error { // the extraction reports errors
+		if target := path.Clean(h.Linkname); h.Typeflag == tar.TypeLink {
+			links[target] = append(links[target], h.Name)
+		}
+		return nil
+	})
+	return links
 }
 
 // readSpool calls each for every entry of a stored archive, from its start.

@@ -99,6 +99,10 @@ func (r noEOFReader) Read(p []byte) (int, error) {
 // symlinks appear in it.
 type Extractor struct {
 	*Destination
+	// HardLinks returns the names of the archive's hard links, by target. If it is nil, an existing
+	// file with hard links is always replaced instead of rewritten.
+	HardLinks func() map[string][]string
+
 	dirs   map[string]*tar.Header // Finish applies their metadata, because a mode may forbid writing
 	buffer []byte
 }
@@ -129,7 +133,7 @@ func (e *Extractor) Extract(h *tar.Header, content io.Reader) error {
 		return e.writeSparse(to, content, h.Size)
 	}
 	if h.Typeflag == tar.TypeReg {
-		if to := openForRewrite(e.root, h.Name); to != nil { // a task that mounts only this file sees no other
+		if to := e.openForRewrite(h.Name); to != nil { // a task that mounts only this file sees no other
 			return errors.Join(fill(to), to.Truncate(h.Size), e.setFileMetadata(to, h), to.Close())
 		}
 	}

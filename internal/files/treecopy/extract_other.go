@@ -8,4 +8,4 @@ import "os"
 const OnlyDirectory = 0
 
 // openForRewrite returns nil, so files are replaced. No task mounts them on other platforms.
-func openForRewrite(*os.Root, string) *os.File { return nil }
+func (e *Extractor) openForRewrite(string) *os.File { return nil }
