@@ -159,3 +159,40 @@ func TestMoveOfALostVolumeCanBeCanceled(t *testing.T) {
 		}
 	}
 }
+
+// The node holds the request for some seconds, in which an outage loses the response.
+func TestStoredOperationIsFoundAfterALostResponse(t *testing.T) {
+	for _, arrives := range []bool{true, false} {
+		serve := func(c *volumeFixture, request api.Route, latest *api.VolumeOperation) {
+			c.session.Fake.Handlers[request] = func(string, url.Values, []byte) (any, error) {
+				if arrives {
+					latest.Started = latest.Started.Add(time.Hour)
+				}
+				return nil, cluster.Errorf(cluster.CodeUnavailable, "connection timed out")
+			}
+		}
+		want := func(c *volumeFixture, success, command string) {
+			t.Helper()
+			if arrives {
+				c.wantLine(exitcode.OK, success, command)
+			} else {
+				c.wantLine(exitcode.Error, "connection timed out", command) // the earlier operation does not count
+			}
+		}
+		c, _, _, _ := newLostVolume(t)
+		backup := &api.VolumeOperation{Started: time.Unix(1, 0), Finished: time.Unix(2, 0)}
+		serve(c, api.StoredBackupCreate, backup)
+		c.session.Fake.Handlers[api.StoredBackupsList] = func(string, url.Values, []byte) (any, error) {
+			return api.StoredBackups{Operation: backup}, nil
+		}
+		want(c, "saved and verified", "volume backup -stored db")
+
+		c, v := newReplacement(t, nil)
+		restore := &api.VolumeOperation{Restore: true, Backup: "nightly", VolumeID: v.ID, Finished: backup.Finished}
+		serve(c, api.VolumeRecover, restore)
+		c.session.Fake.Handlers[api.VolumeRecoveryRead] = func(string, url.Values, []byte) (any, error) {
+			return restore, nil
+		}
+		want(c, "Restored volume", "volume restore -stored db")
+	}
+}

@@ -81,10 +81,12 @@ func backUpOnNode(c *cli.Context) error {
 		return err
 	}
 	warnUnpausedWriters(c, v)
-	op, err := client.StartStoredBackup(c.Ctx(), v.ID, c.Duration("max-pause"))
-	if err == nil {
-		op, err = followStored(c, client, v, op, "copied")
-	}
+	op, err := storedOperation{
+		request: func() (*api.VolumeOperation, error) {
+			return client.StartStoredBackup(c.Ctx(), v.ID, c.Duration("max-pause"))
+		},
+		latest: func() (*api.VolumeOperation, error) { return client.VolumeOperation(c.Ctx(), v.ID) },
+	}.run(c, "copied")
 	if err != nil {
 		return err
 	}
@@ -95,16 +97,40 @@ func backUpOnNode(c *cli.Context) error {
 	return nil
 }
 
-// followStored waits until a stored backup or restore has finished, and returns its error, if any.
-func followStored(c *cli.Context, client *api.Client, v *cluster.Volume, started *api.VolumeOperation,
-	label string) (*api.VolumeOperation, error) {
-	read := func() (*api.VolumeOperation, error) {
-		if started.VolumeID.IsZero() { // the volume's node runs it, not the leader
-			return client.VolumeOperation(c.Ctx(), v.ID)
-		}
-		return client.VolumeRecovery(c.Ctx(), v.Namespace, v.ID)
+// storedOperation is a stored backup or restore.
+type storedOperation struct {
+	restores string // the name of the backup to restore; "" to make one
+	request  func() (*api.VolumeOperation, error)
+	latest   func() (*api.VolumeOperation, error) // from the agent that runs it: the volume's node, or the leader
+}
+
+// start sends the request once. If the response is lost, it looks for the operation.
+func (o storedOperation) start(c *cli.Context) (*api.VolumeOperation, error) {
+	before, readErr := o.latest()
+	op, err := o.request()
+	if !cli.IsTransient(err) {
+		return op, err
 	}
-	return follow(c, label, started, read, func(op *api.VolumeOperation) (status operationStatus, _ error) {
+	if readErr == nil {
+		op, readErr = cli.RetryUnavailable(c.Ctx(), o.latest)
+	}
+	switch {
+	case readErr != nil:
+		c.Out.Warn("if the operation has started, it continues in the background")
+	case op == nil || before != nil && op.Started.Equal(before.Started):
+	case op.Restore && op.Backup == o.restores, !op.Restore && o.restores == "":
+		return op, nil
+	}
+	return nil, err
+}
+
+// run starts the operation, waits until it has finished, and returns its error, if any.
+func (o storedOperation) run(c *cli.Context, label string) (*api.VolumeOperation, error) {
+	started, err := o.start(c)
+	if err != nil {
+		return nil, err
+	}
+	return follow(c, label, started, o.latest, func(op *api.VolumeOperation) (status operationStatus, _ error) {
 		if op == nil || !op.Started.Equal(started.Started) {
 			return status, errors.New("the result is unknown, because an agent has restarted, the leader has changed, " +
 				"or another operation has begun: run the command again")

@@ -55,17 +55,21 @@ func restoreStored(c *cli.Context) error {
 		return err
 	}
 	req.Identity, req.Replace = ids.Export(), c.Bool("replace")
-	var op *api.VolumeOperation
-	if b.Location != "" {
-		op, err = client.RecoverVolume(c.Ctx(), target.ID, req)
-	} else {
-		op, err = client.RestoreStoredBackup(c.Ctx(), target.ID, b.Name, req.StoredBackupRestoreRequest)
-	}
-	if err == nil {
-		op, err = followStored(c, client, target.Volume, op, "read")
-	} else if c.Ctx().Err() != nil {
-		c.Out.Warn("if the restore has started, it continues in the background")
-	}
+	op, err := storedOperation{
+		restores: b.Name,
+		request: func() (*api.VolumeOperation, error) {
+			if b.Location != "" {
+				return client.RecoverVolume(c.Ctx(), target.ID, req)
+			}
+			return client.RestoreStoredBackup(c.Ctx(), target.ID, b.Name, req.StoredBackupRestoreRequest)
+		},
+		latest: func() (*api.VolumeOperation, error) {
+			if b.Location != "" {
+				return client.VolumeRecovery(c.Ctx(), target.Namespace, target.ID)
+			}
+			return client.VolumeOperation(c.Ctx(), target.ID)
+		},
+	}.run(c, "read")
 	if err != nil {
 		return withIdentityHint(err)
 	}
