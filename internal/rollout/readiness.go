@@ -5,6 +5,7 @@ package rollout
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
@@ -109,9 +110,10 @@ func Count(job *cluster.Job, g *cluster.TaskGroup, allocs []api.AllocListStub) T
 
 // ConfirmReady returns why a service or system job whose allocations all run is not ready, or "".
 // It reads the job's diagnosis, because only that covers service checks and the state of nodes.
-// Earlier crashes and failed checks do not count, although the diagnosis reports them for some
-// minutes.
-func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *State) (reason string, _ error) {
+// Failed checks and crash loops that have ended do not count, although the diagnosis reports them
+// for some minutes.
+func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *State,
+	now time.Time) (reason string, _ error) {
 	d, _, err := client.JobWhy(ctx, job.ID, api.Query{Namespace: job.Namespace})
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeNotFound: // servers of release 0.1.0 have no diagnosis
@@ -119,6 +121,10 @@ func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *
 		return "", err
 	case d.Running < d.Wanted || slices.ContainsFunc(OfVersion(job, s.Allocs), failsHealthcheck):
 		return d.Text, nil
+	case d.Code == cluster.CauseCrashLoop || d.Code == cluster.CauseOutOfMemory:
+		if slices.ContainsFunc(Current(job, s.Allocs), func(a api.AllocListStub) bool { return mayCrashAgain(a, now) }) {
+			return d.Text, nil
+		}
 	}
 	for i := range job.TaskGroups {
 		if t := Count(job, &job.TaskGroups[i], s.Allocs); t.Ready+t.Complete < t.Desired {
@@ -126,6 +132,26 @@ func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *
 		}
 	}
 	return "", nil
+}
+
+// mayCrashAgain reports whether a restarted task has yet to run twice as long as before its last
+// exit, plus a second.
+func mayCrashAgain(a api.AllocListStub, now time.Time) bool {
+	for _, t := range a.TaskStates {
+		var started, lastRun int64
+		for _, e := range t.Events {
+			switch kind := cluster.ParseEventType(e.Type); {
+			case kind == cluster.EventStarted:
+				started = e.Time
+			case kind == cluster.EventTerminated && started != 0:
+				lastRun = e.Time - started
+			}
+		}
+		if t.State == cluster.TaskRunning && lastRun > 0 && now.UnixNano()-started < 2*lastRun+int64(time.Second) {
+			return true
+		}
+	}
+	return false
 }
 
 // failsHealthcheck reports whether the HEALTHCHECK of a running container fails now. Nodes of

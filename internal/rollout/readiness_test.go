@@ -58,7 +58,7 @@ func TestStatusAgreesWithDiagnosis(t *testing.T) {
 	}
 }
 
-func TestOnlyCurrentCheckFailuresDelayReadiness(t *testing.T) {
+func TestOnlyCurrentFailuresDelayReadiness(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	event := func(kind cluster.EventType, cause cluster.CauseCode) cluster.TaskEvent {
 		return cluster.TaskEvent{Type: kind, Time: now.UnixNano(), Details: &cluster.EventDetails{Cause: cause}}
@@ -70,6 +70,15 @@ func TestOnlyCurrentCheckFailuresDelayReadiness(t *testing.T) {
 		e.Details.Message = message
 		return e
 	}
+	crashes := func(run, uptime time.Duration) (events []cluster.TaskEvent) {
+		for at := now.Add(-uptime - 3*run); len(events) < 9; at = at.Add(run) {
+			end := at.Add(run).UnixNano()
+			events = append(events, cluster.TaskEvent{Type: cluster.EventStarted, Time: at.UnixNano()},
+				cluster.TaskEvent{Type: cluster.EventTerminated, Time: end, Details: &cluster.EventDetails{ExitCode: 1}},
+				cluster.TaskEvent{Type: cluster.EventRestarting, Time: end})
+		}
+		return append(events, cluster.TaskEvent{Type: cluster.EventStarted, Time: now.Add(-uptime).UnixNano()})
+	}
 	for name, c := range map[string]struct {
 		events []cluster.TaskEvent
 		ready  bool
@@ -79,6 +88,8 @@ func TestOnlyCurrentCheckFailuresDelayReadiness(t *testing.T) {
 		"HEALTHCHECK passes again":   {[]cluster.TaskEvent{started, fails, passes}, true},
 		"fails on an old node":       {[]cluster.TaskEvent{started, withoutCause(cluster.HealthcheckFails)}, false},
 		"passes on an old node":      {[]cluster.TaskEvent{started, fails, withoutCause(cluster.HealthcheckPasses)}, true},
+		"in a crash loop":            {crashes(4*time.Second, 3*time.Second), false},
+		"after a crash loop":         {crashes(4*time.Second, 10*time.Second), true},
 		"restarted since":            {[]cluster.TaskEvent{started, fails, started}, true},
 	} {
 		job, node := sampleJobs()["service plain"], &cluster.Node{ID: cluster.ID{1}, Status: cluster.NodeStatusReady}
@@ -94,7 +105,8 @@ func TestOnlyCurrentCheckFailuresDelayReadiness(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		reason, err := ConfirmReady(t.Context(), client, job, &State{Allocs: []api.AllocListStub{api.StubWithoutResourcesOf(a)}})
+		s := &State{Allocs: []api.AllocListStub{api.StubWithoutResourcesOf(a)}}
+		reason, err := ConfirmReady(t.Context(), client, job, s, now)
 		if err != nil || (reason == "") != c.ready {
 			t.Errorf("%s: %q, %v; want ready = %v", name, reason, err, c.ready)
 		}

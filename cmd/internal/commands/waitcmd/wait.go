@@ -249,7 +249,8 @@ func checkJobReady(ctx context.Context, client *api.Client, a *waitTarget, q api
 		a.settler, a.recheckAfter = jobwatch.Settler{}, 0
 		return a.setStatus(false, "stopped")
 	case job.IsTemplate():
-		return fmt.Errorf("the job only launches other jobs: wait for one of those instead: `cluster job status %s` lists them", cli.ShellQuote(job.ID))
+		return cluster.Errorf(cluster.CodeInvalid, "the job only launches other jobs: wait for one of those instead: "+
+			"`cluster job status %s` lists them", cli.ShellQuote(job.ID))
 	}
 	s, err := jobwatch.Fetch(ctx, client, jobwatch.Target{Job: job})
 	if err != nil {
@@ -260,7 +261,7 @@ func checkJobReady(ctx context.Context, client *api.Client, a *waitTarget, q api
 		v = s.AllocResult()
 	}
 	if v.Done && v.Status == exitcode.OK && !job.IsBatch() {
-		reason, err := rollout.ConfirmReady(ctx, client, job, &s.State)
+		reason, err := rollout.ConfirmReady(ctx, client, job, &s.State, time.Now())
 		if err != nil {
 			return err
 		}

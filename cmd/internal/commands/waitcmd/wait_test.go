@@ -65,3 +65,15 @@ func TestWaitsUntilUnhealthyJobRecovers(t *testing.T) {
 		})
 	}
 }
+
+func TestPeriodicJobIsRefusedWithoutRetries(t *testing.T) {
+	const spec = `{"Job": {"ID": "nightly", "Type": "batch", "Periodic": {"Enabled": true, "Spec": "@daily"}}}`
+	s := clitest.NewSession(t, Command)
+	if _, err := s.Fake.Handlers[api.JobsRegister]("", nil, []byte(spec)); err != nil {
+		t.Fatal(err)
+	}
+	out, status := s.Run("wait", "-timeout", "20s", "job/nightly")
+	if status != exitcode.Error || !strings.Contains(out, "only launches other jobs") {
+		t.Errorf("status %d, want an error:\n%s", status, out)
+	}
+}
