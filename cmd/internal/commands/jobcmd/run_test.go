@@ -1,15 +1,19 @@
 package jobcmd
 
 import (
+	"errors"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/cli/specfile"
+	"github.com/cluster/cluster/server/api"
 )
 
 func TestJobFileFromURL(t *testing.T) {
@@ -52,6 +56,38 @@ func TestUnknownJSONKeysProduceWarning(t *testing.T) {
 	for _, verb := range []string{"validate", "plan", "run"} {
 		if out, _ := s.Run("job", verb, "-json", file); strings.Count(out, want) != 1 {
 			t.Errorf("%s: %s, want %q once", verb, out, want)
+		}
+	}
+}
+
+func TestUnchangedJobIsJudgedByItsCurrentHealth(t *testing.T) {
+	for _, kind := range []string{"service", "system"} {
+		s, file := newSession(t), filepath.Join(t.TempDir(), "web.json")
+		job := `{"Job": {"ID": "web", "Type": "` + kind + `", "TaskGroups": [{"Name": "web", "Tasks": [{"Name": "web",
+			"Driver": "raw_exec", "Config": {"command": "web"}, "ReadinessProbe": {"Type": "exec", "Command": "true"}}]}]}}`
+		_, err := s.Fake.Handlers[api.JobsRegister]("", nil, []byte(job))
+		if err := errors.Join(err, os.WriteFile(file, []byte(job), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		s.Fake.Apply("settle")
+		eval := &cluster.Evaluation{ID: cluster.ID{9}, JobID: "web", TriggeredBy: cluster.TriggerJobRegister,
+			Status: cluster.EvalComplete, CreateIndex: s.Fake.Index + 1}
+		s.Fake.Handlers[api.JobsRegister] = func(string, url.Values, []byte) (any, error) {
+			return api.JobRegisterResponse{EvalID: eval.ID}, nil
+		}
+		s.Fake.Handlers[api.JobEvalsList] = func(string, url.Values, []byte) (any, error) {
+			return []*cluster.Evaluation{eval}, nil
+		}
+		for failing, want := range map[bool]int{false: exitcode.OK, true: exitcode.Failed} {
+			s.Fake.Mu.Lock()
+			for _, a := range s.Fake.Allocs {
+				a.TaskStates[0].StartedAt, a.TaskStates[0].NotReady = 1, failing
+			}
+			s.Fake.Mu.Unlock()
+			out, status := s.Run("job", "run", "-json", file)
+			if status != want || strings.Contains(out, "its health checks are failing") != failing {
+				t.Errorf("%s job, failing = %v: status %d, want %d:\n%s", kind, failing, status, want, out)
+			}
 		}
 	}
 }

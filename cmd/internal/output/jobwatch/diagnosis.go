@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -25,6 +27,16 @@ func printDiagnosis(c *cli.Context, ctx context.Context, client *api.Client, s *
 	c.Out.Line("")
 	PrintDiagnosis(c.Out, d, s.FullIDs)
 	return true
+}
+
+// isUnhealthy reports whether the job is known not to be ready, and is not just starting.
+func (s *State) isUnhealthy(ctx context.Context, client *api.Client) bool {
+	d, _, err := client.JobWhy(ctx, s.Job.ID, api.Query{Namespace: s.Job.Namespace})
+	if err != nil || d.Condition != cluster.ConditionUnhealthy {
+		return false
+	}
+	reason, err := rollout.ConfirmReady(ctx, client, s.Job, &s.State, time.Now())
+	return err != nil || reason != ""
 }
 
 // Diagnose fetches the servers' diagnosis and adds check results and logs from the nodes.

@@ -292,6 +292,17 @@ func (s *State) isPastDeadline(g *cluster.TaskGroup) bool {
 	return at != 0 && slices.ContainsFunc(s.Evals, func(e *cluster.Evaluation) bool { return e.ModifyTime >= at })
 }
 
+// keepsAllocs reports whether a service or system job was submitted unchanged after its rollout, and
+// nothing was placed. Its result then says nothing about its current health.
+func (s *State) keepsAllocs() bool {
+	e, d := s.Evaluation(), s.Deployment
+	if s.Until != UntilPlaced || s.Job.IsBatch() || e == nil || e.TriggeredBy != cluster.TriggerJobRegister {
+		return false
+	}
+	return s.Job.JobModifyIndex < e.CreateIndex && (d == nil || !d.Active() && d.ModifyIndex < e.CreateIndex) &&
+		!slices.ContainsFunc(s.Allocs, func(a api.AllocListStub) bool { return a.CreateIndex >= e.CreateIndex })
+}
+
 // IsUnchanged reports whether the change started nothing because the batch job had already
 // finished.
 func (s *State) IsUnchanged() bool {

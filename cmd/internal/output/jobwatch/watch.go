@@ -101,6 +101,9 @@ func monitorLoop(c *cli.Context, ctx context.Context, client *api.Client, f Targ
 			}
 			if over {
 				v.Text += s.startedVersions()
+				if v.Status == exitcode.OK && s.keepsAllocs() && s.isUnhealthy(ctx, client) {
+					v.Status, v.Text = exitcode.Failed, fmt.Sprintf("Job %q is unchanged, and is not healthy", f.Job.ID)
+				}
 				return reportResult(c, ctx, client, s, v)
 			}
 			if unsettled > 0 {
