@@ -163,3 +163,15 @@ func TestWaitReturnsLastError(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestPowerOffRemovesNamespacesAndKeepsDisks(t *testing.T) {
+	n, err := New(t, Config{Program: program(t)}).Node("a")
+	check(t, err)
+	disk, namespace := filepath.Join(n.Data(), "disk"), filepath.Join(n.Data(), "namespace")
+	check(t, errors.Join(os.MkdirAll(disk, 0o700), os.WriteFile(namespace, nil, 0o600),
+		syscall.Mount("tmpfs", disk, "tmpfs", 0, ""), syscall.Mount("/proc/self/ns/net", namespace, "", syscall.MS_BIND, "")))
+	check(t, n.PowerOff())
+	if left := Mounts(n.Data()); len(left) != 1 || left[0] != disk {
+		t.Errorf("mounts = %q, want only the disk", left)
+	}
+}

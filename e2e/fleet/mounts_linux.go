@@ -37,11 +37,24 @@ func Unmount(dir string) {
 	}
 }
 
+// unmountNamespaces removes the namespaces that are mounted under dir, as a power loss would.
+// Otherwise an allocation keeps its old interface until the kernel has freed the host's previous
+// network namespace, and the agent cannot create the new one.
+func unmountNamespaces(dir string) {
+	for _, mount := range mountsOfType(dir, "nsfs") {
+		_ = syscall.Unmount(mount, syscall.MNT_DETACH)
+	}
+}
+
 // Mounts returns the mount points below dir, outermost first.
-func Mounts(dir string) (mounts []string) {
+func Mounts(dir string) []string { return mountsOfType(dir, "") }
+
+// mountsOfType is Mounts for the file system types with a prefix.
+func mountsOfType(dir, prefix string) (mounts []string) {
 	text, _ := os.ReadFile("/proc/self/mountinfo")
 	for line := range strings.Lines(string(text)) {
-		if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix(fields[4], dir+"/") {
+		fields := strings.Fields(line)
+		if len(fields) > 4 && strings.HasPrefix(fields[4], dir+"/") && strings.Contains(line, " - "+prefix) {
 			mounts = append(mounts, fields[4])
 		}
 	}

@@ -406,6 +406,7 @@ func (n *Node) PowerOff() error {
 	n.bootCount++
 	n.mu.Unlock()
 	n.reap()
+	unmountNamespaces(n.Data())
 	return err
 }
 
