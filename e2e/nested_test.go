@@ -42,12 +42,14 @@ func (n nestedTests) command(t *testing.T) *exec.Cmd {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("compile the tests in %s: %v\n%s", n.dir, err, out)
 	}
+	converter, err := exec.Command("go", "tool", "-n", "test2json").Output() // Go compiles it on first use
+	check(t, err)
 	outer := func(name string) string {
 		return string(testreport.Pattern(flag.Lookup(name).Value.String()).Below(t.Name()))
 	}
 	skips := slices.DeleteFunc([]string{outer("test.skip"), string(n.skip)}, func(p string) bool { return p == "" })
-	cmd := exec.Command("go", "tool", "test2json", "-t", "-p", n.dir, binary, "-test.v=test2json", "-test.paniconexit0",
-		"-test.timeout", nestedTimeout(t).String(),
+	cmd := exec.Command(strings.TrimSpace(string(converter)), "-t", "-p", n.dir, binary, "-test.v=test2json",
+		"-test.paniconexit0", "-test.timeout", nestedTimeout(t).String(),
 		"-test.run", cmp.Or(outer("test.run"), string(n.run)), "-test.skip", strings.Join(skips, "|"))
 	cmd.Dir, cmd.Env = n.dir, build.Env
 	return cmd
