@@ -251,7 +251,7 @@ func (n *Networks) reconcile() (done bool, err error) {
 		delete(orphans, name)
 		open = open || !r.Closed
 		if !r.Closed && !present[name] && isNamespaceMount(n.namespacePath(r)) {
-			n.config.Log.Info("recreated the missing interface of an allocation", "alloc", id)
+			n.config.Log.Info("recreating the missing interface of an allocation", "alloc", id)
 			errs = append(errs, n.createLocked(r))
 		}
 	}
