@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -490,5 +491,22 @@ func TestParse(t *testing.T) {
 		if got := parse(c.frame); got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
+	}
+}
+
+func TestScanFindsDaemonWhoseParentExitsMeanwhile(t *testing.T) {
+	_, a, _ := pair(t, Config{})
+	cmd := a.Command(t.Context(), "sh", "-c", "read line; sleep 4814 &")
+	in, err := cmd.StdinPipe()
+	check(t, err)
+	check(t, cmd.Start())
+	daemonize := sync.OnceFunc(func() { check(t, errors.Join(in.Close(), cmd.Wait())) })
+	inode, _ := namespaceOn(a.path)
+	found := scanProcesses(inode, func() []int {
+		defer daemonize()
+		return listPIDs()
+	})
+	if len(found) != 1 {
+		t.Errorf("processes = %v, want the daemon", found)
 	}
 }

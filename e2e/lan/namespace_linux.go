@@ -111,22 +111,43 @@ func stat(pid int) []string {
 
 // namespacePIDs returns the live processes in a namespace, except this one. It includes their
 // descendants in other namespaces, such as containers.
-func namespacePIDs(inode uint64) []int {
-	want := fmt.Sprintf("net:[%d]", inode)
+func namespacePIDs(inode uint64) []int { return scanProcesses(inode, listPIDs) }
+
+func listPIDs() (pids []int) {
 	entries, _ := filepath.Glob("/proc/[0-9]*")
-	children := map[int][]int{}
-	seen := map[int]bool{os.Getpid(): true}
-	var found []int
 	for _, entry := range entries {
 		pid, _ := strconv.Atoi(filepath.Base(entry))
-		fields := stat(pid)
-		if len(fields) < 2 || fields[0] == "Z" || pid == os.Getpid() {
-			continue
-		}
-		parent, _ := strconv.Atoi(fields[1])
-		children[parent] = append(children[parent], pid)
-		if namespace, err := os.Readlink(entry + "/ns/net"); err == nil && namespace == want {
-			found, seen[pid] = append(found, pid), true
+		pids = append(pids, pid)
+	}
+	return pids
+}
+
+// scanProcesses implements namespacePIDs. It lists the processes again if one has exited, because
+// that one may have started a daemon first.
+func scanProcesses(inode uint64, list func() []int) []int {
+	want := fmt.Sprintf("net:[%d]", inode)
+	children := map[int][]int{}
+	scanned, seen := map[int]bool{os.Getpid(): true}, map[int]bool{os.Getpid(): true}
+	var found []int
+	for again := true; again; {
+		again = false
+		for _, pid := range list() {
+			if scanned[pid] {
+				continue
+			}
+			scanned[pid] = true
+			namespace, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", pid))
+			fields := stat(pid)
+			exited := len(fields) < 2 || fields[0] == "Z"
+			again = again || exited || errors.Is(err, os.ErrNotExist)
+			if exited {
+				continue
+			}
+			parent, _ := strconv.Atoi(fields[1])
+			children[parent] = append(children[parent], pid)
+			if namespace == want {
+				found, seen[pid] = append(found, pid), true
+			}
 		}
 	}
 	for i := 0; i < len(found); i++ {
