@@ -40,9 +40,12 @@ var guestPrograms = map[string][]string{
 // shortSuitePrograms are those that the short suite needs.
 var shortSuitePrograms = []string{"agent", "driver/drivertest/probe"}
 
-// goStub stands in for `go build -o FILE PACKAGE` in the guest.
+// goStub stands in for `go build FLAG... -o FILE PACKAGE` in the guest. Its `go list` prints
+// nothing, because the guest has no sources for testhost.Build to track.
 const goStub = `#!/bin/sh
-exec cp "/programs/${4##*/}" "$3"
+[ "$1" != list ] || exit 0
+shift $(($# - 2))
+exec cp "/programs/${2##*/}" "$1"
 `
 
 // containerScript starts a node, runs a container, and requests its page from inside it.
