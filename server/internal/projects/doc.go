@@ -16,8 +16,8 @@
 //  3. The node (agent/internal/projectdriver) fetches the commit afresh. It starts this binary in a
 //     container with only the checkout and the task API socket.
 //  4. There, cmd/internal/project/projectrun runs the deployment engine. The servers accept its
-//     workload identity with the owner's permissions, on the routes in server/web/authz_project.go,
-//     and for what projects.Guard allows.
+//     workload identity with the owner's permissions, on the routes whose endpoint in server/web
+//     sets run, and for what projects.Guard allows.
 //  5. After a failure, the run reverts the jobs to their earlier versions. Its report ends the run
 //     and invalidates its token. The leader adds a revision after a success, and purges the job.
 package projects
