@@ -119,12 +119,9 @@ func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *
 	case cluster.CodeOf(err) == cluster.CodeNotFound: // servers of release 0.1.0 have no diagnosis
 	case err != nil:
 		return "", err
-	case d.Running < d.Wanted || slices.ContainsFunc(OfVersion(job, s.Allocs), failsHealthcheck):
+	case d.Running < d.Wanted || slices.ContainsFunc(OfVersion(job, s.Allocs), failsHealthcheck),
+		HasCrashLoop(Current(job, s.Allocs), now):
 		return d.Text, nil
-	case d.Code == cluster.CauseCrashLoop || d.Code == cluster.CauseOutOfMemory:
-		if slices.ContainsFunc(Current(job, s.Allocs), func(a api.AllocListStub) bool { return mayCrashAgain(a, now) }) {
-			return d.Text, nil
-		}
 	}
 	for i := range job.TaskGroups {
 		if t := Count(job, &job.TaskGroups[i], s.Allocs); t.Ready+t.Complete < t.Desired {
@@ -134,21 +131,32 @@ func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *
 	return "", nil
 }
 
-// mayCrashAgain reports whether a restarted task has yet to run twice as long as before its last
-// exit, plus a second.
-func mayCrashAgain(a api.AllocListStub, now time.Time) bool {
-	for _, t := range a.TaskStates {
-		var started, lastRun int64
-		for _, e := range t.Events {
-			switch kind := cluster.ParseEventType(e.Type); {
-			case kind == cluster.EventStarted:
-				started = e.Time
-			case kind == cluster.EventTerminated && started != 0:
-				lastRun = e.Time - started
+// maxCrashLoopRun is the longest run of a task in a crash loop. It limits the wait for a recovery.
+const maxCrashLoopRun = time.Minute
+
+// HasCrashLoop reports whether a task is between two crashes: its last two runs were short and ended
+// by themselves, and it has yet to run twice as long as the last one, plus a second.
+func HasCrashLoop(allocs []api.AllocListStub, now time.Time) bool {
+	for _, a := range allocs {
+		for _, t := range a.TaskStates {
+			started, lastRun, crashes := int64(0), time.Duration(0), 0
+			for _, e := range t.Events {
+				switch cluster.ParseEventType(e.Type) {
+				case cluster.EventStarted:
+					started = e.Time
+				case cluster.EventRestartSignaled, cluster.EventKilling:
+					started = 0
+				case cluster.EventTerminated:
+					lastRun, crashes = time.Duration(e.Time-started), crashes+1
+					if lastRun > maxCrashLoopRun {
+						crashes = 0
+					}
+				}
 			}
-		}
-		if t.State == cluster.TaskRunning && lastRun > 0 && now.UnixNano()-started < 2*lastRun+int64(time.Second) {
-			return true
+			uptime := now.Sub(time.Unix(0, started)).Abs() // the node's clock may be ahead
+			if t.State == cluster.TaskRunning && crashes >= 2 && uptime < 2*lastRun+time.Second {
+				return true
+			}
 		}
 	}
 	return false

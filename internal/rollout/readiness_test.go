@@ -90,6 +90,8 @@ func TestOnlyCurrentFailuresDelayReadiness(t *testing.T) {
 		"passes on an old node":      {[]cluster.TaskEvent{started, fails, withoutCause(cluster.HealthcheckPasses)}, true},
 		"in a crash loop":            {crashes(4*time.Second, 3*time.Second), false},
 		"after a crash loop":         {crashes(4*time.Second, 10*time.Second), true},
+		"long runs that end":         {crashes(time.Hour, 3*time.Second), true},
+		"crashes of a future clock":  {crashes(4*time.Second, -time.Hour), true},
 		"restarted since":            {[]cluster.TaskEvent{started, fails, started}, true},
 	} {
 		job, node := sampleJobs()["service plain"], &cluster.Node{ID: cluster.ID{1}, Status: cluster.NodeStatusReady}
@@ -134,4 +136,19 @@ func sampleJobs() map[string]*cluster.Job {
 		}
 	}
 	return jobs
+}
+
+func TestRequestedRestartsAreNotACrashLoop(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for before, want := range map[cluster.EventType]bool{cluster.EventRestartSignaled: false, cluster.EventDriver: true} {
+		task := cluster.TaskState{State: cluster.TaskRunning}
+		for _, kind := range []cluster.EventType{cluster.EventStarted, before, cluster.EventTerminated,
+			cluster.EventStarted, before, cluster.EventTerminated, cluster.EventStarted} {
+			task.Events = append(task.Events, cluster.TaskEvent{Type: kind, Time: now.UnixNano()})
+		}
+		allocs := []api.AllocListStub{{AllocFields: api.AllocFields{TaskStates: map[string]cluster.TaskStateView{"main": task.View()}}}}
+		if got := HasCrashLoop(allocs, now); got != want {
+			t.Errorf("exits after %q: crash loop = %v, want %v", before, got, want)
+		}
+	}
 }

@@ -155,15 +155,19 @@ func (e *Engine) assessService(ctx context.Context, j *startingJob, service stri
 		}
 	}
 	progress := Assess(containers, wanted, deployment, j.restarts[service])
-	progress.Healthy = progress.Healthy && known
-	progress.Failure = cmp.Or(progress.Failure, e.pauseFailure(ctx, containers))
+	progress.Healthy = progress.Healthy && known && !rollout.HasCrashLoop(replicas, time.Now())
+	if progress.Failure == "" {
+		progress.Failure = e.pauseFailure(ctx, containers, progress.Healthy && !j.submitted)
+		progress.Healthy = progress.Healthy && progress.Failure == ""
+	}
 	return progress
 }
 
-// pauseFailure names a container that cannot become healthy because a user has paused it, or is "".
-func (e *Engine) pauseFailure(ctx context.Context, containers []Container) string {
+// pauseFailure names a container that a user has paused, or is "". It takes a request for each container,
+// so it looks only at those that are starting, unless all is set.
+func (e *Engine) pauseFailure(ctx context.Context, containers []Container, all bool) string {
 	for _, c := range containers {
-		if c.Health != Starting {
+		if c.State != Running || c.Health != Starting && !all {
 			continue
 		}
 		paused, _ := e.client.FrozenTasks(ctx, c.AllocID, e.query()) // the next poll asks again

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -113,7 +114,7 @@ func (e *Engine) observePods(j *startingJob, s *rollout.State, current []api.All
 		j.restarts[service] = map[cluster.ID]int{}
 	}
 	all := len(current) >= wanted
-	progress := Progress{Started: all, Healthy: all, Completed: all}
+	progress := Progress{Started: all, Healthy: all && !rollout.HasCrashLoop(current, time.Now()), Completed: all}
 	j.crashLoop = ""
 	for _, a := range current {
 		g := j.job.Group(a.TaskGroup)

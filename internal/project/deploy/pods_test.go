@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -58,5 +59,19 @@ func TestCrashLoopFailsOnlyWhenNothingElseStarts(t *testing.T) {
 	web.crashLoop = "it restarts"
 	if e.failCrashLoops(jobs, false); !web.done || web.failure != "it restarts" {
 		t.Errorf("web is done: %t, with the failure %q", web.done, web.failure)
+	}
+}
+
+func TestPodBetweenCrashesIsNotReady(t *testing.T) {
+	for run, ready := range map[time.Duration]bool{time.Minute: false, time.Hour: true} {
+		job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Count: 1, Tasks: []cluster.Task{{Name: "main"}}}}}
+		j := &startingJob{services: []string{"web"}, pods: project.PodsReady, job: job, done: true,
+			progress: map[string]Progress{}, status: map[string]ServiceStatus{}, restarts: map[string]map[cluster.ID]int{}}
+		a := api.AllocListStub{AllocFields: api.AllocFields{TaskStates: map[string]cluster.TaskStateView{"main": betweenCrashes(run - time.Second)}}}
+		a.DesiredStatus, a.ClientStatus = cluster.DesiredRun, cluster.ClientRunning
+		New(Config{}).observePods(j, new(rollout.State), []api.AllocListStub{a})
+		if j.done != ready {
+			t.Errorf("after runs of %v: ready = %v, want %v", run, j.done, ready)
+		}
 	}
 }

@@ -225,16 +225,45 @@ func TestAwaitExitIgnoresEarlierRuns(t *testing.T) {
 	})
 }
 
-// A paused container counts as starting, but never becomes healthy by itself.
+// A paused container counts as starting once its health check has failed. Before that, and without a
+// check, it looks healthy.
 func TestUpDoesNotWaitForPausedContainer(t *testing.T) {
+	for _, status := range []string{cluster.CheckPending, cluster.CheckSuccess, ""} {
+		simulate(t, func(t *testing.T, f *fixture) {
+			f.deployShop()
+			r := f.newRun()
+			r.connection.paused = []string{"web"}
+			if status != "" {
+				r.connection.checks = map[string]cluster.CheckStatus{
+					"1": {Task: "web", Check: cluster.ContainerCheckName, Status: status}}
+			}
+			if err := wantError[*StartError](t, r.up()); !strings.Contains(err.Error(), "web-1 is paused") {
+				t.Errorf("check status %q: error = %v, want it to name the paused container", status, err)
+			}
+		})
+	}
+}
+
+// betweenCrashes returns a task that has just been restarted after two runs of that length.
+func betweenCrashes(run time.Duration) cluster.TaskStateView {
+	task := cluster.TaskState{State: cluster.TaskRunning, Restarts: 2}
+	for ago := 2 * run; ago >= 0; ago -= run {
+		at := time.Now().Add(-ago).UnixNano()
+		task.Events = append(task.Events, cluster.TaskEvent{Type: cluster.EventTerminated, Time: at},
+			cluster.TaskEvent{Type: cluster.EventStarted, Time: at})
+	}
+	return task.View()
+}
+
+func TestUpWaitsUntilCrashLoopHasEnded(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
+		const run = 10 * time.Second
 		f.deployShop()
-		r := f.newRun()
-		r.connection.paused = []string{"web"}
-		r.connection.checks = map[string]cluster.CheckStatus{
-			"1": {Task: "web", Check: cluster.ContainerCheckName, Status: cluster.CheckPending}}
-		if err := wantError[*StartError](t, r.up()); !strings.Contains(err.Error(), "web-1 is paused") {
-			t.Errorf("error = %v, want it to name the paused container", err)
+		f.commit(func() { f.jobs["shop-web"].allocs[0].TaskStates["web"] = betweenCrashes(run) })
+		start := time.Now()
+		f.must(f.newRun().up())
+		if waited := time.Since(start); waited < 2*run {
+			t.Errorf("up succeeded after %v, before the container had outlived its earlier runs", waited)
 		}
 	})
 }
