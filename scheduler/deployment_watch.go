@@ -27,6 +27,10 @@ type Progress struct {
 // while an evaluation is pending.
 func Watch(in Input) Progress {
 	d := in.Deployment
+	if d != nil && d.Active() && (in.Job == nil || in.Job.CreateIndex != d.JobCreateIndex) {
+		// Its job was purged, so no evaluation sees it.
+		return Progress{Deployment: withStatus(d, cluster.DeploymentCancelled, deploymentJobStopped)}
+	}
 	if d != nil && d.Active() && onlyScaledSince(d, &in) && !hasPendingEval(in) {
 		// A progress update that was decided before the scaling has overwritten the carry-over.
 		return Progress{Eval: deploymentEval(in)}

@@ -123,6 +123,17 @@ func TestPurgedJobStartsFresh(t *testing.T) {
 	}
 }
 
+func TestDeploymentOfPurgedJobIsCanceled(t *testing.T) {
+	for name, job := range map[string]*cluster.Job{"purged": nil, "registered again": {CreateIndex: 9}} {
+		for _, status := range []string{cluster.DeploymentRunning, cluster.DeploymentPaused} {
+			d := Watch(Input{Job: job, Deployment: &cluster.Deployment{JobCreateIndex: 5, Status: status}}).Deployment
+			if d == nil || d.Status != cluster.DeploymentCancelled {
+				t.Errorf("%s while %s: the deployment is %+v, want it canceled", name, status, d)
+			}
+		}
+	}
+}
+
 // A deployment fails as soon as it cannot succeed, without waiting for its deadline.
 func TestCertainFailureEndsDeployment(t *testing.T) {
 	const healthy, unhealthy, unknown = cluster.HealthHealthy, cluster.HealthUnhealthy, cluster.HealthUnknown
