@@ -77,3 +77,23 @@ func TestPeriodicJobIsRefusedWithoutRetries(t *testing.T) {
 		t.Errorf("status %d, want an error:\n%s", status, out)
 	}
 }
+
+func TestSystemJobWithoutANodeIsNotReady(t *testing.T) {
+	for _, kind := range []string{"system", "sysbatch"} {
+		s := clitest.NewSession(t, Command)
+		spec := `{"Job": {"ID": "agent", "Type": "` + kind + `", "TaskGroups": [{"Name": "agent"}]}}`
+		if _, err := s.Fake.Handlers[api.JobsRegister]("", nil, []byte(spec)); err != nil {
+			t.Fatal(err)
+		}
+		s.Fake.Apply("settle")
+		s.Fake.Allocs = nil
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var output string
+		out := onOutput(func(text string) { output += text; cancel() })
+		status := s.App(out, out).Run(ctx, []string{"wait", "-timeout", "1m", "job/agent"})
+		if status == exitcode.OK || !strings.Contains(output, "no node can run it") {
+			t.Errorf("%s job: status %d, want it to keep waiting:\n%s", kind, status, output)
+		}
+	}
+}
