@@ -71,11 +71,31 @@ func followVolume(c *cli.Context, client *api.Client, v *cluster.Volume,
 	if c.Bool("detach") {
 		return v, nil
 	}
-	return follow(c, "copied", v, func() (*cluster.Volume, error) {
+	return follow(c, "copied", v, volumeReader(c, client, v), inspect)
+}
+
+func volumeReader(c *cli.Context, client *api.Client, v *cluster.Volume) func() (*cluster.Volume, error) {
+	return func() (*cluster.Volume, error) {
 		view, _, err := client.Volume(c.Ctx(), v.ID, api.Query{})
 		if err != nil {
 			return nil, err
 		}
 		return view.Volume, nil
-	}, inspect)
+	}
+}
+
+// recoverResponse stands in for the response to a request that has failed with err. If the response was
+// lost, and hasEffect finds that the request has reached the volume, the operation can be followed.
+func recoverResponse(c *cli.Context, client *api.Client, v *cluster.Volume, err error,
+	hasEffect func(*cluster.Volume) bool) (*api.VolumeResponse, error) {
+	if !cli.IsTransient(err) {
+		return nil, err
+	}
+	switch now, readErr := cli.RetryUnavailable(c.Ctx(), volumeReader(c, client, v)); {
+	case readErr != nil:
+		c.Out.Warn("if the operation has started, it continues in the background")
+	case hasEffect(now):
+		return &api.VolumeResponse{Volume: now}, nil
+	}
+	return nil, err
 }

@@ -196,3 +196,38 @@ func TestStoredOperationIsFoundAfterALostResponse(t *testing.T) {
 		want(c, "Restored volume", "volume restore -stored db")
 	}
 }
+
+func TestMoveIsFoundAfterALostResponse(t *testing.T) {
+	type volume = cluster.Volume
+	copying := &cluster.ClassMove{Class: cluster.ClassLocal, Phase: cluster.MoveCopying}
+	for _, test := range []struct {
+		command, success string
+		route            api.Route
+		before           func(*testing.T) (*volumeFixture, *volume)
+		effect           func(*volumeFixture, *volume)
+	}{
+		{"-to n2", "is moving to node n2", api.VolumeMove, func(t *testing.T) (*volumeFixture, *volume) {
+			c, v, _, _ := newLostVolume(t)
+			return c, v
+		}, func(c *volumeFixture, v *volume) { v.Move = &cluster.VolumeMove{To: c.session.Fake.NodeID(1)} }},
+		{"-class local", "db", api.VolumeClassMove, newShared, func(_ *volumeFixture, v *volume) { v.ClassMove = copying }},
+		{"-class local", "db", api.VolumeCreate, newReplicated, func(_ *volumeFixture, v *volume) { v.Replication = nil }},
+		{"-cancel", "db", api.VolumeClassMove, func(t *testing.T) (*volumeFixture, *volume) {
+			c, v := newShared(t)
+			v.ClassMove = copying
+			return c, v
+		}, func(_ *volumeFixture, v *volume) { v.ClassMove = nil }},
+	} {
+		for arrives, want := range map[bool]int{true: exitcode.OK, false: exitcode.Error} {
+			c, v := test.before(t)
+			c.session.Fake.Handlers[test.route] = func(string, url.Values, []byte) (any, error) {
+				if arrives {
+					test.effect(c, v)
+				}
+				return nil, cluster.Errorf(cluster.CodeUnavailable, "connection timed out")
+			}
+			text := map[bool]string{true: test.success, false: "connection timed out"}[arrives]
+			c.wantLine(want, text, "volume move -detach db "+test.command)
+		}
+	}
+}

@@ -73,6 +73,9 @@ func moveVolume(c *cli.Context) error {
 // moveToNode returns the volume after the move, or with -detach at its start.
 func moveToNode(c *cli.Context, client *api.Client, v *cluster.Volume, to cluster.ID) (*cluster.Volume, error) {
 	resp, err := client.MoveVolume(c.Ctx(), v.ID, to)
+	if err != nil {
+		resp, err = recoverResponse(c, client, v, err, func(now *cluster.Volume) bool { return destination(now) == to })
+	}
 	switch {
 	case err != nil:
 		return nil, err
@@ -90,6 +93,17 @@ func moveToNode(c *cli.Context, client *api.Client, v *cluster.Volume, to cluste
 		}
 		return moveStatus(v, copied, fault), nil
 	})
+}
+
+// destination returns the node that a volume is moving to, or else the one that has it.
+func destination(v *cluster.Volume) cluster.ID {
+	switch {
+	case v.Move != nil:
+		return v.Move.To
+	case v.Replication != nil && !v.Replication.MoveTo.IsZero():
+		return v.Replication.MoveTo
+	}
+	return v.NodeID
 }
 
 // checkMoved returns an error if a move has ended with the volume on another node.

@@ -147,6 +147,13 @@ func convertVolume(c *cli.Context, client *api.Client, v *cluster.Volume, replic
 	resp, err := client.CreateVolume(c.Ctx(), &cluster.Volume{Namespace: v.Namespace, Name: v.Name, NodeID: v.NodeID,
 		ReplicationSpec: spec, RequestedCapacityMinBytes: capacity})
 	if err != nil {
+		resp, err = recoverResponse(c, client, v, err, func(now *cluster.Volume) bool {
+			const converting = volumestatus.Converting
+			return now.StorageClass() != v.StorageClass() ||
+				(volumestatus.Operation(now) == converting) != (volumestatus.Operation(v) == converting)
+		})
+	}
+	if err != nil {
 		return nil, err
 	}
 	specfile.PrintWarnings(c, resp.Warnings)
@@ -161,6 +168,11 @@ var moveWarnings = map[cluster.ShareType]string{
 
 func copyToClass(c *cli.Context, client *api.Client, v *cluster.Volume, class string, node cluster.ID) (*cluster.Volume, error) {
 	resp, err := client.MoveVolumeToClass(c.Ctx(), v.ID, class, node)
+	if err != nil {
+		resp, err = recoverResponse(c, client, v, err, func(now *cluster.Volume) bool {
+			return now.StorageClass() == class || now.ClassMove.Active() && now.ClassMove.Class == class
+		})
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -218,6 +230,9 @@ func cancelMove(c *cli.Context, client *api.Client, v *cluster.Volume) (err erro
 	switch volumestatus.Operation(v) {
 	case volumestatus.MovingToClass:
 		if resp, err = client.CancelClassMove(c.Ctx(), v.ID); err != nil {
+			resp, err = recoverResponse(c, client, v, err, func(now *cluster.Volume) bool { return !now.ClassMove.Active() })
+		}
+		if err != nil {
 			return err
 		}
 		if resp.Volume.StorageClass() != v.StorageClass() {
