@@ -17,6 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // Files is the file system of a running container, with its mounts. Symbolic links cannot lead out of
@@ -337,7 +339,12 @@ func createFile(parent int, h *tar.Header, content io.Reader) error {
 		return err
 	}
 	file := os.NewFile(uintptr(fd), name)
-	if _, err = io.Copy(file, content); err == nil {
+	if h.PAXRecords[treecopy.PAXSparsePrefix+"major"] == "" {
+		_, err = io.Copy(file, content)
+	} else if _, err = io.Copy(fstree.SparseWriter{File: file}, content); err == nil {
+		err = file.Truncate(h.Size)
+	}
+	if err == nil {
 		err = setOwnerAndMode(fd, h)
 	}
 	return errors.Join(err, file.Close())
@@ -367,6 +374,9 @@ func setOwnerAndMode(fd int, h *tar.Header) error {
 }
 
 func setTimes(parent int, h *tar.Header) error {
-	at := unix.NsecToTimespec(h.ModTime.UnixNano())
+	at, err := unix.TimeToTimespec(h.ModTime)
+	if err != nil {
+		return err
+	}
 	return unix.UtimesNanoAt(parent, path.Base(h.Name), []unix.Timespec{at, at}, unix.AT_SYMLINK_NOFOLLOW)
 }

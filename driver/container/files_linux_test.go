@@ -11,8 +11,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/files/filetree"
 )
 
 // filesAt treats a directory as a container's root.
@@ -97,6 +100,24 @@ func TestFilesRoundTrip(t *testing.T) {
 	}
 	if err := f.Extract(archiveOf("a"), "/missing", ""); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("extract into a missing directory: got %v", err)
+	}
+}
+
+func TestFilesKeepHolesAndDistantTimes(t *testing.T) {
+	const size = 8 << 20
+	from, to, future := filepath.Join(t.TempDir(), "disk"), t.TempDir(), []unix.Timespec{{}, {}}
+	future[1], _ = unix.TimeToTimespec(time.Date(2300, 1, 1, 0, 0, 0, 0, time.UTC)) // beyond UnixNano
+	var archive bytes.Buffer
+	var want, got unix.Stat_t
+	if err := errors.Join(os.WriteFile(from, []byte("rows"), 0o600), os.Truncate(from, size), unix.UtimesNano(from, future),
+		filetree.Write(&archive, []filetree.Source{{Path: from, Name: "disk"}}), filesAt(t, to).Extract(&archive, "/", ""),
+		unix.Stat(from, &want), unix.Stat(filepath.Join(to, "disk"), &got)); err != nil {
+		t.Fatal(err)
+	}
+	content, _ := os.ReadFile(filepath.Join(to, "disk"))
+	if len(content) != size || string(content[:4]) != "rows" || got.Blocks > want.Blocks+64 || got.Mtim != want.Mtim {
+		t.Errorf("the copy has %d bytes in %d blocks and the time %v, want %d, %d and %v",
+			len(content), got.Blocks, got.Mtim, size, want.Blocks, want.Mtim)
 	}
 }
 
