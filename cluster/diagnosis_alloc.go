@@ -412,6 +412,9 @@ func (t *TaskState) cause(now time.Time) *Cause {
 		return nil
 	}
 	t.explainFailure(c, &d)
+	if t.State == TaskRunning {
+		c.Details = append(c.Details, "it is running again; its failures are reported until 10 minutes after the last one")
+	}
 	if (c.Code == CauseCrashLoop || c.Code == CauseOutOfMemory) && t.crashedSinceStart(&d) {
 		c.Since = t.StartedAt
 	}
