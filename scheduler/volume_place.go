@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/text/bytesize"
 )
 
 // PlaceVolume chooses the node for a new volume: the one with the most free space among those that are
@@ -40,7 +41,7 @@ func PlaceVolume(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Vo
 		case configured:
 			reason = "with a configured host_volume of that name, which would take precedence"
 		case free < v.RequestedCapacityMinBytes:
-			reason = fmt.Sprintf("with less than %d MB free", v.RequestedCapacityMinBytes>>20)
+			reason = fmt.Sprintf("with less than %s free", bytesize.Format(v.RequestedCapacityMinBytes))
 		}
 		if reason != "" {
 			reasons[reason]++

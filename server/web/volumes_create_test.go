@@ -210,7 +210,7 @@ func TestInvalidVolumesAreRejected(t *testing.T) {
 		{"create", `{"Volume": {"Name": "data", "NodePool": "gpu"}}`, `create volume "data": no eligible node (1 node: 1 outside node pool "gpu")`},
 		{"create", `{"Volume": {"Name": "data", "NodeID": "` + otherID.String() + `"}}`, "node " + otherID.String() + " not found"},
 		{"create", `{"Volume": {"Name": "data", "Constraints": [{"LTarget": "${attr.os.name}", "RTarget": "plan9"}]}}`, "1 constraint ${attr.os.name} = plan9"},
-		{"create", `{"Volume": {"Name": "data", "RequestedCapacityMinBytes": 1000000000000000}}`, "MB free"},
+		{"create", `{"Volume": {"Name": "data", "RequestedCapacityMinBytes": 1000000000000000}}`, "909.5 TiB free"},
 		{"create?namespace=none", `{"Volume": {"Name": "data"}}`, `nonexistent namespace "none"`},
 		{"register", `{"Volume": {"Name": "data", "HostPath": "/srv"}}`, "node_id and host_path are required"},
 	} {
