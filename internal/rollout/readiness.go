@@ -108,12 +108,24 @@ func Count(job *cluster.Job, g *cluster.TaskGroup, allocs []api.AllocListStub) T
 	return t
 }
 
-// ConfirmReady returns why a service or system job whose allocations all run is not ready, or "".
+// AwaitsNode reports whether a system or sysbatch job should run, but has no allocation on any node.
+func AwaitsNode(job *cluster.Job, allocs []api.AllocListStub) bool {
+	return job.IsSystem() && len(OfVersion(job, allocs)) == 0 &&
+		slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Count > 0 })
+}
+
+// ConfirmReady returns why a job whose allocations all run or are complete is not ready, or "".
 // It reads the job's diagnosis, because only that covers service checks and the state of nodes.
 // Failed checks and crash loops that have ended do not count, although the diagnosis reports them
 // for some minutes.
 func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *State,
 	now time.Time) (reason string, _ error) {
+	switch {
+	case AwaitsNode(job, s.Allocs):
+		return "no node can run it yet", nil
+	case job.IsBatch():
+		return "", nil
+	}
 	d, _, err := client.JobWhy(ctx, job.ID, api.Query{Namespace: job.Namespace})
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeNotFound: // servers of release 0.1.0 have no diagnosis
@@ -139,16 +151,16 @@ const maxCrashLoopRun = time.Minute
 func HasCrashLoop(allocs []api.AllocListStub, now time.Time) bool {
 	for _, a := range allocs {
 		for _, t := range a.TaskStates {
-			started, lastRun, crashes := int64(0), time.Duration(0), 0
+			started, lastRun, crashes, requested := int64(0), time.Duration(0), 0, false
 			for _, e := range t.Events {
 				switch cluster.ParseEventType(e.Type) {
 				case cluster.EventStarted:
-					started = e.Time
+					started, requested = e.Time, false
 				case cluster.EventRestartSignaled, cluster.EventKilling:
-					started = 0
+					requested = true
 				case cluster.EventTerminated:
 					lastRun, crashes = time.Duration(e.Time-started), crashes+1
-					if lastRun > maxCrashLoopRun {
+					if requested || lastRun > maxCrashLoopRun {
 						crashes = 0
 					}
 				}

@@ -260,12 +260,7 @@ func checkJobReady(ctx context.Context, client *api.Client, a *waitTarget, q api
 	if s.Deployment != nil && v.Done && v.Status == exitcode.OK { // the job may have become unhealthy since its deployment succeeded
 		v = s.AllocResult()
 	}
-	if v.Done && v.Status == exitcode.OK && job.IsSystem() && len(rollout.OfVersion(job, s.Allocs)) == 0 &&
-		slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Count > 0 }) {
-		a.settler, a.recheckAfter = jobwatch.Settler{}, 0
-		return a.setStatus(false, "no node can run it yet")
-	}
-	if v.Done && v.Status == exitcode.OK && !job.IsBatch() {
+	if v.Done && v.Status == exitcode.OK {
 		reason, err := rollout.ConfirmReady(ctx, client, job, &s.State, time.Now())
 		if err != nil {
 			return err

@@ -260,6 +260,9 @@ func (s *State) AllocResult() Result {
 	if !missing {
 		// A system job has no desired count, so more allocations may be about to appear.
 		provisional := s.Job.IsSystem() && total == 0
+		if rollout.AwaitsNode(s.Job, s.Allocs) { // not a failure: scripts register such jobs before the nodes join
+			return Result{Done: true, Provisional: true, Text: fmt.Sprintf("Job %q is registered, but no node can run it yet", s.Job.ID)}
+		}
 		return Result{Done: true, Provisional: provisional, Text: fmt.Sprintf("Job %q: %d of %d allocations %s", s.Job.ID, total, total, word)}
 	}
 	if g := s.groupPastDeadline(good); g != nil && ended && !s.hasOpenEvals() {

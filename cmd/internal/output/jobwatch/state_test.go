@@ -81,6 +81,8 @@ func TestResult(t *testing.T) {
 		{"batch running before", State{Target: Target{Job: job("batch", 1), EvalID: eval}, State: rollout.State{Evals: later, Allocs: []api.AllocListStub{allocStub("g", cluster.ClientRunning)}}}, "", 0},
 		{"batch finished meanwhile", State{Target: Target{Job: job("batch", 1), EvalID: eval}, State: rollout.State{Evals: later, Allocs: []api.AllocListStub{allocStub("g", cluster.ClientComplete, meanwhile)}}}, `Job "j": 1 of 1 allocations complete`, 0},
 		{"system", State{Target: Target{Job: job("system", 1), EvalID: eval}, State: rollout.State{Evals: done, Allocs: []api.AllocListStub{allocStub("g", cluster.ClientRunning), allocStub("g", cluster.ClientPending, elsewhere)}}}, "", 0},
+		{"system without a node", State{Target: Target{Job: job("system", 1), EvalID: eval}, State: rollout.State{Evals: done}},
+			`Job "j" is registered, but no node can run it yet`, 0},
 		{"purged meanwhile", State{Target: Target{Job: job("service", 1), EvalID: eval}}, `Job "j" no longer exists: it was purged, or this address now belongs to another cluster`, exitcode.Error},
 		{"stopping", State{Target: Target{Job: job("service", 1), Until: UntilStopped}, State: rollout.State{Allocs: []api.AllocListStub{allocStub("g", cluster.ClientRunning)}}}, "", 0},
 		{"stopped", State{Target: Target{Job: job("service", 1), Until: UntilStopped}, State: rollout.State{Allocs: []api.AllocListStub{allocStub("g", cluster.ClientLost)}}}, `Job "j" has stopped`, 0},
