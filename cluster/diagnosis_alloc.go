@@ -413,7 +413,8 @@ func (t *TaskState) cause(now time.Time) *Cause {
 	}
 	t.explainFailure(c, &d)
 	if t.State == TaskRunning {
-		c.Details = append(c.Details, "it is running again; its failures are reported until 10 minutes after the last one")
+		c.Details = append(c.Details, fmt.Sprintf("it is running again; its failures are reported until %.0f minutes after the last one",
+			recentFailureWindow.Minutes()))
 	}
 	if (c.Code == CauseCrashLoop || c.Code == CauseOutOfMemory) && t.crashedSinceStart(&d) {
 		c.Since = t.StartedAt
