@@ -339,10 +339,13 @@ func createFile(parent int, h *tar.Header, content io.Reader) error {
 		return err
 	}
 	file := os.NewFile(uintptr(fd), name)
-	if h.PAXRecords[treecopy.PAXSparsePrefix+"major"] == "" {
-		_, err = io.Copy(file, content)
-	} else if _, err = io.Copy(fstree.SparseWriter{File: file}, content); err == nil {
-		err = file.Truncate(h.Size)
+	var dst io.Writer = file
+	if h.PAXRecords[treecopy.PAXSparsePrefix+"major"] != "" {
+		dst = fstree.SparseWriter{File: file}
+	}
+	_, err = io.Copy(dst, content)
+	if err == nil {
+		err = file.Truncate(h.Size) // the file may end with a hole
 	}
 	if err == nil {
 		err = setOwnerAndMode(fd, h)
