@@ -77,3 +77,13 @@ func TestOnlyDestinationAdvancesMoveInOrder(t *testing.T) {
 		c.checkVolumes(report.want)
 	}
 }
+
+func TestMoveToAThirdNodeNamesTheCommandThatCancels(t *testing.T) {
+	c := newTestCluster(t)
+	v := c.addData()
+	_, err := c.manager.Move(t.Context(), v, nodeB)
+	checkError(t, err, "")
+	_, err = c.manager.Move(t.Context(), c.Snapshot().Volume(v.ID), nodeC)
+	checkError(t, err, "`cluster volume move -cancel "+v.ID.Short()+"`")
+	c.checkVolumes("ready on a moving to b")
+}

@@ -36,7 +36,7 @@ func (m *Manager) Move(ctx context.Context, v *cluster.Volume, to cluster.ID) (R
 		return done, err
 	case v.Move != nil && v.Move.To != to:
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "move volume %q: it is already being moved to node %s: "+
-			"wait until the move is done, or cancel it with `cluster volume move -cancel`", v.Name, m.nodeName(v.Move.To))
+			"wait until the move is done, or cancel it with `cluster volume move -cancel %s`", v.Name, m.nodeName(v.Move.To), v.ID.Short())
 	case begins:
 		if err := checkMove(m.core.Snapshot(), v, to); err != nil {
 			return Result{}, err
