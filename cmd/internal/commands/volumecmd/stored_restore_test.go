@@ -3,6 +3,7 @@ package volumecmd
 import (
 	"bytes"
 	"context"
+	"net/http"
 	"net/url"
 	"strings"
 	"testing"
@@ -47,7 +48,10 @@ func TestRepeatedStoredRestoreMentionsTheEarlierOne(t *testing.T) {
 func TestInterruptedStoredRestoreSaysThatItContinues(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	c, _ := newReplacement(t, func() error { interrupt(); return ctx.Err() })
+	c, _ := newReplacement(t, func() error {
+		interrupt()
+		panic(http.ErrAbortHandler) // a response could arrive before the client notices the interrupt
+	})
 	var out bytes.Buffer
 	c.session.App(&out, &out).Run(ctx, []string{"volume", "restore", "-stored", "db"})
 	if want := "in the background"; !strings.Contains(out.String(), want) {
