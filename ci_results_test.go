@@ -40,6 +40,8 @@ func TestStageResultsBelongToACommit(t *testing.T) {
 		"change during a run": {"touch file; finish storage ok; rm file", `storage +hosts +not run`, false},
 		"commit during a run": {"new_commit second; finish storage ok", `storage +hosts +not run`, false},
 		"revoked":             {"finish storage ok; revoke_results skips", `storage .*FAILED: skips`, false},
+		"revoked after reuse": {"finish storage ok; rm $run/*; revoke_results skips", `storage .*FAILED: skips`, false},
+		"part of another":     {"finish e2e-all ok; finish storage ok", `e2e +ci +ok, as part of e2e-all`, true},
 		"old commits": {
 			"for i in $(seq 12); do new_commit $i; start_run; done; ls $cache/results | wc -l", `^\s*10\n`, false,
 		},

@@ -32,11 +32,11 @@ record_result() {
 	echo "$now $2" >>"$results/$1"
 }
 
-# revoke_results REASON fails the stages that have passed in this run, for a fault of any of them.
+# revoke_results REASON fails the stages of this run that have passed or were reused, for a fault of any of them.
 revoke_results() {
 	local name
 	for name in $selected; do
-		if [ -e "$run/$name.log" ] && has_passed "$name"; then record_result "$name" "FAILED: $1"; fi
+		if has_passed "$name"; then record_result "$name" "FAILED: $1"; fi
 	done
 }
 
@@ -60,7 +60,9 @@ print_status() {
 	printf '  %-18s %-6s %-21s %s\n' STAGE TIER TIME RESULT
 	while read -r name tier _; do
 		read -r time result <<<"$(last_result "$name")"
-		if ! has_passed "$name"; then
+		if [ -z "$result" ] && has_passed "$name-all"; then
+			result="ok, as part of $name-all"
+		elif ! has_passed "$name"; then
 			missing=$((missing + 1))
 		elif failures=$(grep -c FAILED "$results/$name"); then
 			result+=", after $failures failed"
