@@ -176,9 +176,13 @@ func (n *Node) serveSnapshot(run *allocRunner, w http.ResponseWriter, r *http.Re
 	case !rec.hasDiskData():
 		return cluster.Errorf(cluster.CodeNotFound, "snapshot allocation %s: it never started", run.id)
 	}
+	dir := string(n.allocDir(run.id))
+	if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {
+		return cluster.Errorf(cluster.CodeNotFound, "snapshot allocation %s: its directory was removed", run.id)
+	}
 	http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	w.Header().Set("Content-Type", "application/x-tar")
-	err = allocfs.Pack(w, string(n.allocDir(run.id)), rec.stickyDirs(), exact)
+	err = allocfs.Pack(w, dir, rec.stickyDirs(), exact)
 	if err != nil && r.Context().Err() == nil { // the archive lacks its end marker
 		run.log.Warn("cannot send allocation data for migration", "err", err)
 	}

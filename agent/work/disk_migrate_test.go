@@ -229,6 +229,12 @@ func TestAllocSnapshot(t *testing.T) {
 				t.Errorf("snapshot%s: linked = %v, want %v", params, !linked, linked)
 			}
 		}
+		if err := os.RemoveAll(dir); err != nil {
+			t.Fatal(err)
+		}
+		if resp := query(""); resp.Code != 404 { // after any other response, the receiver retries
+			t.Errorf("removed directory: got %d %q, want 404", resp.Code, resp.Body)
+		}
 	})
 }
 
