@@ -137,6 +137,11 @@ func (e *Extractor) Extract(h *tar.Header, content io.Reader) error {
 			return errors.Join(fill(to), to.Truncate(h.Size), e.setFileMetadata(to, h), to.Close())
 		}
 	}
+	if h.Typeflag == tar.TypeLink {
+		if done, err := e.rewriteInsteadOfLink(h); done {
+			return err
+		}
+	}
 	delete(e.dirs, h.Name)
 	if h.Typeflag == tar.TypeDir {
 		e.dirs[h.Name] = h
@@ -153,7 +158,8 @@ func (e *Extractor) Extract(h *tar.Header, content io.Reader) error {
 			return e.Mkdir(h)
 		}
 		err = e.Create(h, fill)
-		if h.Typeflag == tar.TypeLink && (errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EXDEV)) {
+		cannotLink := errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EXDEV)
+		if h.Typeflag == tar.TypeLink && cannotLink {
 			return e.copyInsteadOfLink(*h)
 		}
 		return err
@@ -169,6 +175,31 @@ func (e *Extractor) writeSparse(to *os.File, content io.Reader, size int64) erro
 		return err
 	}
 	return to.Truncate(size)
+}
+
+// rewriteInsteadOfLink gives an existing, separate file the content of a hard link's target, because a
+// task may mount that file. It reports false if there is no such file.
+func (e *Extractor) rewriteInsteadOfLink(h *tar.Header) (bool, error) {
+	to := e.openForRewrite(h.Name)
+	if to == nil {
+		return false, nil
+	}
+	defer to.Close()
+	target, from, err := OpenEntry(e.root, h.Linkname)
+	if err != nil {
+		return true, err
+	}
+	defer from.Close()
+	info, err := to.Stat()
+	if err != nil {
+		return true, err
+	}
+	var existing Entry
+	existing.SetStat(info)
+	if target.Kind != tar.TypeReg || target.ID == existing.ID {
+		return target.Kind == tar.TypeReg, nil
+	}
+	return true, errors.Join(e.writeSparse(to, from, target.Size), e.setFileMetadata(to, h), to.Close())
 }
 
 // copyInsteadOfLink is for file systems without hard links, such as some SMB shares.
