@@ -110,7 +110,7 @@ func TestFilesKeepHolesAndDistantTimes(t *testing.T) {
 	var archive bytes.Buffer
 	var want, got unix.Stat_t
 	if err := errors.Join(os.WriteFile(from, []byte("rows"), 0o600), os.Truncate(from, size), unix.UtimesNano(from, future),
-		filetree.Write(&archive, []filetree.Source{{Path: from, Name: "disk"}}), filesAt(t, to).Extract(&archive, "/", ""),
+		filetree.Write(&archive, []filetree.Source{{Path: from, Name: "disk"}}, filetree.Options{}), filesAt(t, to).Extract(&archive, "/", ""),
 		unix.Stat(from, &want), unix.Stat(filepath.Join(to, "disk"), &got)); err != nil {
 		t.Fatal(err)
 	}

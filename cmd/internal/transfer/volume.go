@@ -23,7 +23,9 @@ import (
 // CopyToVolume streams local files into a volume, with a progress bar on a terminal.
 func CopyToVolume(c *cli.Context, client *api.Client, v *cluster.Volume, sources []filetree.Source,
 	fence deploy.UploadFence) error {
-	write := func(to io.Writer) error { return filetree.WriteChecked(to, sources, fence.Renew) }
+	// Up to 0.4.0, a node fails if its SMB share has no hard links.
+	opts := filetree.Options{Check: fence.Renew, NoHardLinks: v.Share != nil && v.Share.Type == cluster.ShareSMB}
+	write := func(to io.Writer) error { return filetree.Write(to, sources, opts) }
 	return upload(c, client, v, api.VolumeFilesWrite, fence.Lock.Params(), write)
 }
 

@@ -29,17 +29,20 @@ type Source struct {
 	Name string
 }
 
+// Options are the options of Write.
+type Options struct {
+	NoHardLinks bool         // for a destination that may be unable to link two of the files
+	Check       func() error // if set, it is called after the last file, and can fail the archive
+}
+
 // Write writes the sources as a tar archive, sorted by name. After an error the archive has no end
 // marker, so that a reader can tell that it is incomplete.
-func Write(w io.Writer, sources []Source) error { return WriteChecked(w, sources, nil) }
-
-// WriteChecked is Write, but calls check, unless it is nil, after the last file. If check fails, the
-// archive gets no end marker.
-func WriteChecked(w io.Writer, sources []Source, check func() error) error {
+func Write(w io.Writer, sources []Source, opts Options) error {
 	archive := treecopy.NewArchiveWriter(w)
+	archive.NoHardLinks = opts.NoHardLinks
 	err := Add(archive, sources)
-	if err == nil && check != nil {
-		err = check()
+	if err == nil && opts.Check != nil {
+		err = opts.Check()
 	}
 	if err != nil {
 		return err

@@ -37,7 +37,7 @@ func newTree(t *testing.T) func(string) string {
 func TestWriteKeepsEntriesInOrder(t *testing.T) {
 	at, modified := newTree(t), time.Unix(1e9, 5000)
 	var buffer bytes.Buffer
-	must(t, os.Chtimes(at("run"), modified, modified), Write(&buffer, []Source{{at("link"), "x/followed"}, {at("."), "."}}))
+	must(t, os.Chtimes(at("run"), modified, modified), Write(&buffer, []Source{{at("link"), "x/followed"}, {at("."), "."}}, Options{}))
 	var got []string
 	for archive := tar.NewReader(&buffer); ; {
 		h, err := archive.Next()
@@ -55,7 +55,7 @@ func TestWriteKeepsEntriesInOrder(t *testing.T) {
 		t.Error(text)
 	}
 	for _, bad := range []Source{{at("run"), "."}, {at("run"), "../a"}, {at("run"), "/a"}, {at("pipe"), "a"}, {at("missing"), "a"}} {
-		if Write(io.Discard, []Source{bad}) == nil {
+		if Write(io.Discard, []Source{bad}, Options{}) == nil {
 			t.Errorf("%v was accepted", bad)
 		}
 	}
@@ -101,7 +101,7 @@ func (f onWrite) Write(p []byte) (int, error) { f(); return len(p), nil }
 func TestWriteFailsIfFileChangesSize(t *testing.T) {
 	for _, size := range []int64{0, 2, 4} {
 		file := newTree(t)("run")
-		err := Write(onWrite(func() { must(t, os.Truncate(file, size)) }), []Source{{file, "run"}})
+		err := Write(onWrite(func() { must(t, os.Truncate(file, size)) }), []Source{{file, "run"}}, Options{})
 		if err == nil || !strings.Contains(err.Error(), "its size changed") {
 			t.Errorf("from 3 to %d bytes: %v", size, err)
 		}
@@ -111,7 +111,7 @@ func TestWriteFailsIfFileChangesSize(t *testing.T) {
 func TestRepeatedSourceIsNotLinkedToItself(t *testing.T) {
 	at := newTree(t)
 	var buffer bytes.Buffer
-	must(t, os.Link(at("run"), at("again")), Write(&buffer, []Source{{at("run"), "run"}, {at("run"), "run"}}))
+	must(t, os.Link(at("run"), at("again")), Write(&buffer, []Source{{at("run"), "run"}, {at("run"), "run"}}, Options{}))
 	if copies := bytes.Count(buffer.Bytes(), []byte("abc")); copies != 2 {
 		t.Errorf("the archive has the content %d times, want twice", copies)
 	}
@@ -132,7 +132,7 @@ func TestScanStopsAtLimit(t *testing.T) {
 func TestWrittenImageCanBePushed(t *testing.T) {
 	sources, file := []Source{{newTree(t)("."), "0"}}, filepath.Join(t.TempDir(), "image.tar")
 	var archive, want bytes.Buffer
-	must(t, WriteImage(&archive, "files:1", sources), Write(&want, sources))
+	must(t, WriteImage(&archive, "files:1", sources), Write(&want, sources, Options{}))
 	must(t, os.WriteFile(file, archive.Bytes(), 0o600))
 	source, err := image.OpenSource(file, "docker.io/library/files:1", "")
 	must(t, err)
@@ -149,7 +149,7 @@ func TestWrittenImageCanBePushed(t *testing.T) {
 func TestFailedCheckLeavesArchiveWithoutEndMarker(t *testing.T) {
 	var archive bytes.Buffer
 	refused := errors.New("refused")
-	if err := WriteChecked(&archive, nil, func() error { return refused }); !errors.Is(err, refused) {
+	if err := Write(&archive, nil, Options{Check: func() error { return refused }}); !errors.Is(err, refused) {
 		t.Errorf("error = %v, want %v", err, refused)
 	}
 	if archive.Len() != 0 {

@@ -30,6 +30,7 @@ const (
 // extended attributes and sparse maps. It is not safe for concurrent use.
 type ArchiveWriter struct {
 	Plain        bool             // write holes as zeros, and each name of a file with its own content
+	NoHardLinks  bool             // write each name of a file with its own content, but keep holes
 	PadTruncated bool             // fill up a file that shrinks while it is read, instead of failing
 	Digester     *Digester        // if set, it gets the content of the files
 	Linked       map[Inode]string // the first name of each file with hard links
@@ -69,7 +70,7 @@ func (w *ArchiveWriter) WriteEntry(root *os.Root, name string) error {
 // WriteFile writes a file of any type, or a hard link if the archive has it under another name. from is
 // the content of a regular file.
 func (w *ArchiveWriter) WriteFile(f *Entry, from *os.File) error {
-	if f.Links > 1 && f.Kind != tar.TypeDir && !w.Plain {
+	if f.Links > 1 && f.Kind != tar.TypeDir && !w.Plain && !w.NoHardLinks {
 		if first, known := w.Linked[f.ID]; known && first != f.Path {
 			link := *f
 			link.Kind, link.Target = tar.TypeLink, first

@@ -444,7 +444,7 @@ func (c *fakeClient) CopyToVolume(ctx context.Context, target *cluster.Volume, f
 			return errNotFound
 		}
 		var packed bytes.Buffer
-		if err := filetree.Write(&packed, files); err != nil {
+		if err := filetree.Write(&packed, files, filetree.Options{}); err != nil {
 			return err
 		}
 		archive := tar.NewReader(&packed)

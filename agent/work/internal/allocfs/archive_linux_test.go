@@ -118,7 +118,7 @@ func TestEveryCopyPathKeepsTheFixture(t *testing.T) {
 			defer spool.Close()
 			old := filepath.Join(to, "alloc/data/hole") // it must not show through
 			return errors.Join(os.MkdirAll(filepath.Dir(old), 0o755), os.WriteFile(old, []byte("old"), 0o600),
-				filetree.Write(spool, []filetree.Source{{Path: from, Name: "."}}),
+				filetree.Write(spool, []filetree.Source{{Path: from, Name: "."}}, filetree.Options{}),
 				second(volume.LocalWriter{}.ExtractUpload(ctx, spool, to)))
 		},
 		"ephemeral disk": func(to string, stream *bytes.Buffer) error {

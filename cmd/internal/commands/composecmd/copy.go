@@ -230,7 +230,8 @@ func copyTarget(sourceName string, sourceIsDir bool, destination string, exists 
 
 func writeLocalArchive(w io.Writer, source, name string, info fs.FileInfo) error {
 	if info.Mode()&fs.ModeSymlink == 0 {
-		return filetree.Write(w, []filetree.Source{{Path: source, Name: name}})
+		// In the container, two names of a file may be on different mounts.
+		return filetree.Write(w, []filetree.Source{{Path: source, Name: name}}, filetree.Options{NoHardLinks: true})
 	}
 	target, err := os.Readlink(source) // filetree would follow it
 	if err != nil {
