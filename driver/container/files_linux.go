@@ -377,9 +377,5 @@ func setOwnerAndMode(fd int, h *tar.Header) error {
 }
 
 func setTimes(parent int, h *tar.Header) error {
-	at, err := unix.TimeToTimespec(h.ModTime)
-	if err != nil {
-		return err
-	}
-	return unix.UtimesNanoAt(parent, path.Base(h.Name), []unix.Timespec{at, at}, unix.AT_SYMLINK_NOFOLLOW)
+	return fstree.SetTimeAt(parent, path.Base(h.Name), h.ModTime)
 }

@@ -18,15 +18,19 @@ func SetTime(root *os.Root, name string, at time.Time) error {
 		return err
 	}
 	defer dir.Close()
+	if err := SetTimeAt(int(dir.Fd()), path.Base(name), at); err != nil {
+		return &os.PathError{Op: "set time of", Path: name, Err: err}
+	}
+	return nil
+}
+
+// SetTimeAt is SetTime for an entry of the open directory dir.
+func SetTimeAt(dir int, name string, at time.Time) error {
 	stamp, err := unix.TimeToTimespec(at)
 	if err != nil { // a 32-bit system
 		stamp = unix.NsecToTimespec(min(max(at.Unix(), math.MinInt32), math.MaxInt32) * 1e9)
 	}
-	err = RetryInterrupted(func() error {
-		return unix.UtimesNanoAt(int(dir.Fd()), path.Base(name), []unix.Timespec{stamp, stamp}, unix.AT_SYMLINK_NOFOLLOW)
+	return RetryInterrupted(func() error {
+		return unix.UtimesNanoAt(dir, name, []unix.Timespec{stamp, stamp}, unix.AT_SYMLINK_NOFOLLOW)
 	})
-	if err != nil {
-		return &os.PathError{Op: "set time of", Path: name, Err: err}
-	}
-	return nil
 }
