@@ -107,6 +107,7 @@ func waitForAll(c *cli.Context, ctx context.Context, all []*waitTarget, wake <-c
 				return fmt.Errorf("wait for %s: %w", a.label(), err)
 			case err != nil:
 				a.Ready, lost = false, err
+				again = cmp.Or(again, cli.MaxBackoff) // a query that reconnects reports no change
 				continue
 			case a.Status != before:
 				report("%s: %s", a.label(), a.Status)

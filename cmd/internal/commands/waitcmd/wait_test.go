@@ -4,8 +4,10 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/clitest"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/server/api"
@@ -95,5 +97,23 @@ func TestSystemJobWithoutANodeIsNotReady(t *testing.T) {
 		if status == exitcode.OK || !strings.Contains(output, "no node can run it") {
 			t.Errorf("%s job: status %d, want it to keep waiting:\n%s", kind, status, output)
 		}
+	}
+}
+
+func TestFailedCheckIsRepeatedWithoutAChange(t *testing.T) {
+	next := error(cluster.Errorf(cluster.CodeUnavailable, "the agent is restarting"))
+	target := &waitTarget{Kind: "job", Name: "web", check: func(_ context.Context, a *waitTarget) (err error) {
+		err, next, a.Ready = next, nil, true
+		return err
+	}}
+	s := clitest.NewSession(t, func(app *cli.App) *cli.Command {
+		return app.NewCommand(cli.Spec{Name: "wait", Short: "wait", Run: func(c *cli.Context) error {
+			ctx, cancel := context.WithTimeout(c.Ctx(), 20*time.Second)
+			defer cancel()
+			return waitForAll(c, ctx, []*waitTarget{target}, nil)
+		}})
+	})
+	if out, status := s.Run("wait"); status != exitcode.OK || !strings.Contains(out, "retrying") {
+		t.Errorf("status %d, want success after a retry:\n%s", status, out)
 	}
 }
