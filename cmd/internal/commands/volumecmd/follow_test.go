@@ -220,7 +220,11 @@ func TestMoveIsFoundAfterALostResponse(t *testing.T) {
 	} {
 		for arrives, want := range map[bool]int{true: exitcode.OK, false: exitcode.Error} {
 			c, v := test.before(t)
+			requests := 0
 			c.session.Fake.Handlers[test.route] = func(string, url.Values, []byte) (any, error) {
+				if requests++; requests > 1 {
+					return api.VolumeResponse{Volume: v}, nil
+				}
 				if arrives {
 					test.effect(c, v)
 				}
@@ -228,6 +232,10 @@ func TestMoveIsFoundAfterALostResponse(t *testing.T) {
 			}
 			text := map[bool]string{true: test.success, false: "connection timed out"}[arrives]
 			c.wantLine(want, text, "volume move -detach db "+test.command)
+			// The record of a move to a node does not show whether that node has started to copy.
+			if resumed := requests > 1; resumed != (v.Move != nil) {
+				t.Errorf("%s, arrives = %v: %d requests", test.command, arrives, requests)
+			}
 		}
 	}
 }

@@ -72,10 +72,7 @@ func moveVolume(c *cli.Context) error {
 
 // moveToNode returns the volume after the move, or with -detach at its start.
 func moveToNode(c *cli.Context, client *api.Client, v *cluster.Volume, to cluster.ID) (*cluster.Volume, error) {
-	resp, err := client.MoveVolume(c.Ctx(), v.ID, to)
-	if err != nil {
-		resp, err = recoverResponse(c, client, v, err, func(now *cluster.Volume) bool { return destination(now) == to })
-	}
+	resp, err := requestMove(c, client, v, to)
 	switch {
 	case err != nil:
 		return nil, err
@@ -93,6 +90,21 @@ func moveToNode(c *cli.Context, client *api.Client, v *cluster.Volume, to cluste
 		}
 		return moveStatus(v, copied, fault), nil
 	})
+}
+
+// requestMove starts a move to a node, also if the response is lost.
+func requestMove(c *cli.Context, client *api.Client, v *cluster.Volume, to cluster.ID) (*api.VolumeResponse, error) {
+	send := func() (*api.VolumeResponse, error) { return client.MoveVolume(c.Ctx(), v.ID, to) }
+	resp, err := send()
+	if err == nil {
+		return resp, nil
+	}
+	resp, err = recoverResponse(c, client, v, err, func(now *cluster.Volume) bool { return destination(now) == to })
+	if err != nil || resp.Volume.Move == nil {
+		return resp, err
+	}
+	// The leader may have failed after it recorded the move, and before it told the node to copy.
+	return cli.RetryUnavailable(c.Ctx(), send)
 }
 
 // destination returns the node that a volume is moving to, or else the one that has it.
