@@ -110,7 +110,11 @@ func Count(job *cluster.Job, g *cluster.TaskGroup, allocs []api.AllocListStub) T
 
 // AwaitsNode reports whether a system or sysbatch job should run, but has no allocation on any node.
 func AwaitsNode(job *cluster.Job, allocs []api.AllocListStub) bool {
-	return job.IsSystem() && len(OfVersion(job, allocs)) == 0 &&
+	placed := Current(job, allocs)
+	if job.IsBatch() { // a stopped allocation still has a result
+		placed = OfVersion(job, allocs)
+	}
+	return job.IsSystem() && len(placed) == 0 &&
 		slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Count > 0 })
 }
 
@@ -143,8 +147,11 @@ func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *
 	return "", nil
 }
 
-// maxCrashLoopRun is the longest run of a task in a crash loop. It limits the wait for a recovery.
-const maxCrashLoopRun = time.Minute
+// The longest runs of a task in a crash loop.
+const (
+	maxCrashLoopRun = time.Minute      // it limits the wait for a recovery
+	maxCleanRun     = 10 * time.Second // with exit code 0, since some workers exit regularly
+)
 
 // HasCrashLoop reports whether a task is between two crashes: its last two runs were short and ended
 // by themselves, and it has yet to run twice as long as the last one, plus a second.
@@ -160,7 +167,8 @@ func HasCrashLoop(allocs []api.AllocListStub, now time.Time) bool {
 					requested = true
 				case cluster.EventTerminated:
 					lastRun, crashes = time.Duration(e.Time-started), crashes+1
-					if requested || lastRun > maxCrashLoopRun {
+					clean := e.Facts == nil || e.Facts.ExitCode == 0 && e.Facts.Signal == 0
+					if requested || lastRun > maxCrashLoopRun || clean && lastRun > maxCleanRun {
 						crashes = 0
 					}
 				}

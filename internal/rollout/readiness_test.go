@@ -152,3 +152,34 @@ func TestRequestedRestartsAreNotACrashLoop(t *testing.T) {
 		}
 	}
 }
+
+func TestWorkerThatExitsRegularlyIsNotInACrashLoop(t *testing.T) {
+	for _, c := range []struct {
+		run      time.Duration
+		exitCode int
+		want     bool
+	}{{30 * time.Second, 0, false}, {30 * time.Second, 1, true}, {time.Second, 0, true}} {
+		task, now := cluster.TaskState{State: cluster.TaskRunning}, time.Unix(1e9, 0)
+		for range 2 {
+			task.Events = append(task.Events, cluster.TaskEvent{Type: cluster.EventStarted, Time: now.UnixNano()})
+			now = now.Add(c.run)
+			task.Events = append(task.Events, cluster.TaskEvent{Type: cluster.EventTerminated, Time: now.UnixNano(),
+				Details: &cluster.EventDetails{ExitCode: c.exitCode}})
+		}
+		task.Events = append(task.Events, cluster.TaskEvent{Type: cluster.EventStarted, Time: now.UnixNano()})
+		allocs := []api.AllocListStub{{AllocFields: api.AllocFields{TaskStates: map[string]cluster.TaskStateView{"main": task.View()}}}}
+		if got := HasCrashLoop(allocs, now); got != c.want {
+			t.Errorf("exit code %d after %v: crash loop = %v, want %v", c.exitCode, c.run, got, c.want)
+		}
+	}
+}
+
+func TestSystemJobAwaitsANodeAfterItsOnlyNodeWasDrained(t *testing.T) {
+	job := sampleJobs()["system plain"]
+	for desired, want := range map[cluster.DesiredStatus]bool{cluster.DesiredRun: false, cluster.DesiredStop: true} {
+		a := &cluster.Allocation{Job: job, TaskGroup: "g", DesiredStatus: desired, ClientStatus: cluster.ClientComplete}
+		if got := AwaitsNode(job, []api.AllocListStub{api.StubWithoutResourcesOf(a)}); got != want {
+			t.Errorf("desired status %v: awaits a node = %v, want %v", desired, got, want)
+		}
+	}
+}

@@ -249,7 +249,8 @@ func betweenCrashes(run time.Duration) cluster.TaskStateView {
 	task := cluster.TaskState{State: cluster.TaskRunning, Restarts: 2}
 	for ago := 2 * run; ago >= 0; ago -= run {
 		at := time.Now().Add(-ago).UnixNano()
-		task.Events = append(task.Events, cluster.TaskEvent{Type: cluster.EventTerminated, Time: at},
+		task.Events = append(task.Events,
+			cluster.TaskEvent{Type: cluster.EventTerminated, Time: at, Details: &cluster.EventDetails{ExitCode: 1}},
 			cluster.TaskEvent{Type: cluster.EventStarted, Time: at})
 	}
 	return task.View()
