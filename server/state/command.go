@@ -77,6 +77,9 @@ const (
 	// KindDeclaredRoutes is never written. A server that announces it lists the routes of projects for
 	// the ingress, and obeys the handovers of host names, which are a meta value.
 	KindDeclaredRoutes
+	// KindFields05 is never written. A server that announces it knows the stored fields and the settings
+	// that release 0.5.0 added.
+	KindFields05
 	kindEnd // not a kind; add new kinds above
 )
 

@@ -69,6 +69,7 @@ var kinds = [...]struct {
 	KindSwapVolumes:       {"SwapVolumes", 1, func() Command { return new(SwapVolumes) }},
 	KindProjects:          {"Projects", 0, nil},
 	KindDeclaredRoutes:    {"DeclaredRoutes", 0, nil},
+	KindFields05:          {"Fields05", 0, nil},
 }
 
 // String returns the command's name.

@@ -175,7 +175,7 @@ func TestCommandEncodingRoundTrips(t *testing.T) {
 	}
 	missing := map[Kind]bool{}
 	for k := KindRegisterJob; int(k) < len(kinds); k++ {
-		if !slices.Contains([]Kind{KindEventCauses, KindOperatorSettings, KindJobFeatures, KindNotifications, KindHostAccess, KindProjects, KindDeclaredRoutes}, k) { // never written
+		if !slices.Contains([]Kind{KindEventCauses, KindOperatorSettings, KindJobFeatures, KindNotifications, KindHostAccess, KindProjects, KindDeclaredRoutes, KindFields05}, k) { // never written
 			missing[k] = true
 		}
 	}
