@@ -35,7 +35,7 @@ type Launches struct {
 	Last        int64       // the slot handled last, in unix seconds, or 0; it can decrease if the clock is set back
 	Missed      uint64      // slots that passed while there was no leader
 	LastMissed  SlotRange   // the most recent missed range
-	Skipped     uint64      // slots skipped because of prohibit_overlap
+	Skipped     uint64      // slots skipped because of prohibit_overlap, or because a launch was waiting for a node
 	LastSkipped int64       // the most recent skipped slot, in unix seconds
 	Index       uint64      // of the last change; set by the state store
 }
@@ -48,7 +48,7 @@ type PeriodicAction struct {
 	Slot     int64     // the slot to launch or skip now, in unix seconds, or 0
 	Missed   uint64    // slots missed before it, at most maxMissed
 	Range    SlotRange // range of the missed slots
-	Restated bool      // the schedule started in the future, and restarts now
+	Restated bool      // the schedule started at a wrong time, and restarts
 	Next     time.Time // the next slot; zero if there is none
 	After    *Launches // the history to store if Slot is launched; nil if unchanged
 }

@@ -38,10 +38,13 @@ func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		l := startOffline(t, dir)
+		l.registerNode(nodeID, 100_000)
+		stopHeartbeats := l.startHeartbeats(nodeID)
 		if _, err := l.Apply(context.Background(), &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecondJob(true)}); err != nil {
 			t.Fatal(err)
 		}
 		l.eventually("two launches", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) >= 2 })
+		stopHeartbeats()
 		if err := l.stop(); err != nil {
 			t.Fatal(err)
 		}
@@ -50,6 +53,7 @@ func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
 		<-awake.Done() // let some slots pass
 		cancel()
 		l = startOffline(t, dir)
+		defer l.startHeartbeats(nodeID)()
 		before := len(last)
 		sn := l.eventually("more launches", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) >= before+3 })
 		all, launches := launchSlots(sn), sn.Launches("default", "tick")
@@ -77,12 +81,44 @@ func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
 	})
 }
 
-// While one launch is unfinished (there is no node for it), no other starts, and the skipped
-// launches are counted.
+// Without prohibit_overlap too, launches do not pile up while no node can run them.
+func TestOnlyOneLaunchWaitsForANode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := startOffline(t, t.TempDir())
+		register := func(job *cluster.Job) {
+			_, err := l.Apply(t.Context(), &state.RegisterJob{At: time.Now().UnixNano(), Job: job})
+			l.must(err)
+		}
+		expectLaunches := func(skipped uint64, want int) {
+			t.Helper()
+			sn := l.eventually("skipped launches", func(sn *state.Snapshot) bool { return sn.Launches("default", "tick").Skipped >= skipped })
+			if got := launchSlots(sn); len(got) != want {
+				t.Fatalf("launches: %v, want %d", got, want)
+			}
+		}
+		register(everySecondJob(true))
+		expectLaunches(5, 1)
+
+		changed := everySecondJob(true)
+		changed.TaskGroups[0].Tasks[0].Resources.CPU = 50 // this might fit
+		register(changed)
+		expectLaunches(10, 2)
+
+		l.registerNode(nodeID, 100_000)
+		defer l.startHeartbeats(nodeID)()
+		l.eventually("overlapping launches", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) >= 5 })
+	})
+}
+
+// While one launch is unfinished, no other starts, and the skipped launches are counted.
 func TestLaunchesDoNotOverlap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := startOffline(t, t.TempDir())
+		l.registerNode(nodeID, 100_000)
+		l.startClients(nodeID)
+		defer l.startHeartbeats(nodeID)()
 		ctx := context.Background()
 		if _, err := l.Apply(ctx, &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecondJob(false)}); err != nil {
 			t.Fatal(err)
@@ -92,9 +128,7 @@ func TestLaunchesDoNotOverlap(t *testing.T) {
 		if len(first) != 1 {
 			t.Fatalf("launches: %v, want 1", first)
 		}
-		if _, err := l.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: fmt.Sprintf("tick/periodic-%d", first[0])}); err != nil {
-			t.Fatal(err)
-		}
+		l.must(l.deregister(fmt.Sprintf("tick/periodic-%d", first[0])))
 		l.eventually("another launch", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) == 2 })
 	})
 }

@@ -60,6 +60,9 @@ func TestPeriodicLaunchWaitsForQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := startOffline(t, t.TempDir())
 		l.setQuota(2)
+		l.registerNode(nodeID, 100_000)
+		l.startClients(nodeID)
+		defer l.startHeartbeats(nodeID)()
 		ctx := context.Background()
 		if _, err := l.Apply(ctx, &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecondJob(true)}); err != nil {
 			t.Fatal(err)
@@ -71,9 +74,7 @@ func TestPeriodicLaunchWaitsForQuota(t *testing.T) {
 		if all := launchSlots(l.Snapshot()); len(all) != 2 {
 			t.Fatalf("launches: %v, want 2", all)
 		}
-		if _, err := l.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: fmt.Sprintf("tick/periodic-%d", launchSlots(l.Snapshot())[0])}); err != nil {
-			t.Fatal(err)
-		}
+		l.must(l.deregister(fmt.Sprintf("tick/periodic-%d", launchSlots(l.Snapshot())[0])))
 		l.eventually("a third launch", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) == 3 })
 		if l.quotaUsed() != 2 {
 			t.Errorf("%d allocations are counted, want 2", l.quotaUsed())

@@ -1,4 +1,5 @@
-// This file implements garbage collection of jobs, evaluations, allocations, deployments and nodes.
+// This file implements garbage collection of jobs, evaluations, allocations and deployments. It
+// deletes only history: nodes, and the jobs that a project declares, stay until they are removed.
 
 package planner
 
@@ -9,11 +10,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/build/buildjob"
-	"github.com/cluster/cluster/internal/project"
-	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/scheduler"
-	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -23,8 +21,7 @@ const (
 	evalGCAge       = time.Hour
 	deploymentGCAge = time.Hour
 	jobGCAge        = 4 * time.Hour
-	buildJobGCAge   = time.Minute // only a CLI that was killed leaves one behind
-	nodeGCAge       = 24 * time.Hour
+	buildJobGCAge   = time.Minute    // only a CLI that was killed leaves one behind
 	batchEvalGCAge  = 24 * time.Hour // a batch job's completed allocations record that its work is done
 )
 
@@ -43,9 +40,12 @@ func (p *Planner) runGC(ctx context.Context) error {
 func (p *Planner) Collect(ctx context.Context) error { return p.collect(ctx, true) }
 
 func (p *Planner) collect(ctx context.Context, all bool) error {
+	if !all && p.config.Clock.IsBehind() {
+		return nil
+	}
 	now := time.Now()
-	reap := findGarbage(p.store.Snapshot(), now, all)
-	if len(reap.Allocs)+len(reap.Evals)+len(reap.Deployments)+len(reap.Jobs)+len(reap.Nodes) == 0 {
+	reap := findGarbage(p.store.Snapshot(), all, func(t time.Time) time.Duration { return now.Sub(p.config.Clock.Correct(t)) })
+	if len(reap.Allocs)+len(reap.Evals)+len(reap.Deployments)+len(reap.Jobs) == 0 {
 		return nil
 	}
 	reap.At = now.UnixNano()
@@ -58,12 +58,14 @@ func (p *Planner) collect(ctx context.Context, all bool) error {
 
 // findGarbage returns the command that deletes terminal objects that no remaining object
 // references. The state would skip any others, so including them would write a useless entry on
-// every run.
-func findGarbage(snapshot *state.Snapshot, now time.Time, all bool) *state.GC {
+// every run. all ignores the objects' ages.
+func findGarbage(snapshot *state.Snapshot, all bool, ageOf func(time.Time) time.Duration) *state.GC {
 	c := garbageSet{snapshot: snapshot, marked: map[cluster.ID]bool{}, serving: map[groupKey]*cluster.Allocation{},
-		isOld: func(nanos int64, age time.Duration) bool { return all || now.Sub(time.Unix(0, nanos)) > age }}
+		newest: map[cluster.JobKey]map[allocSlot]*cluster.Allocation{}, lastRuns: lastOneOffRuns(snapshot),
+		isOld: func(nanos int64, age time.Duration) bool { return all || ageOf(time.Unix(0, nanos)) > age }}
 	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
-		if job.Status == cluster.JobStatusDead && (job.Stop || job.IsBatch()) && (all || !isLastFailedLaunch(snapshot, job)) {
+		if job.Status == cluster.JobStatusDead && (job.Stop || job.IsBatch()) && !c.isKeptByProject(job) &&
+			(all || !isLastFailedLaunch(snapshot, job)) {
 			c.markJob(job)
 		}
 	}
@@ -122,7 +124,9 @@ type garbageSet struct {
 	isOld    func(nanos int64, age time.Duration) bool
 	marked   map[cluster.ID]bool // evaluations, allocations and deployments
 	jobs     []cluster.JobKey
-	serving  map[groupKey]*cluster.Allocation // caches lastServing
+	serving  map[groupKey]*cluster.Allocation                     // caches lastServing
+	newest   map[cluster.JobKey]map[allocSlot]*cluster.Allocation // caches newestInSlot
+	lastRuns map[projectService]*cluster.Job
 }
 
 // markJob marks a dead job and all its related objects, if all of them have been terminal for long
@@ -130,12 +134,6 @@ type garbageSet struct {
 func (s *garbageSet) markJob(job *cluster.Job) {
 	for range s.snapshot.Launched(job.Namespace, job.ID) {
 		return // its launches still refer to it
-	}
-	if job.ParentID == "" && job.Meta[cluster.MetaComposeOneOff] == "" && s.snapshot.Meta(metakey.ProjectPrefix+job.Namespace+"/"+syncjob.ProjectOf(job)) != nil {
-		return // the project's next sync would start it again
-	}
-	if project.RoutesOf(job) != nil {
-		return // it keeps its routes closed, and records up to version 0.4.0 lack them
 	}
 	last, ids := job.SubmitTime, []cluster.ID{}
 	for eval := range s.snapshot.EvalsByJob(job.Namespace, job.ID) {
@@ -200,13 +198,20 @@ func (s *garbageSet) markEvalAllocs(eval *cluster.Evaluation) {
 	}
 }
 
-// isAllocNeeded reports whether the scheduler still needs a terminal allocation. A completed batch
+// isAllocNeeded reports whether a terminal allocation is still needed. A completed batch
 // allocation keeps its work from running again. The last allocation at an index of a service
-// determines whether, when and how it is replaced: a lost one may still be running on its node.
+// determines whether, when and how it is replaced: a lost one may still be running on its node. A
+// project also needs the latest result of each container.
 func (s *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 	job := s.snapshot.Job(a.Namespace(), a.JobID())
-	if job == nil || job.Stop || job.CreateIndex != a.Job.CreateIndex {
+	if job == nil || job.CreateIndex != a.Job.CreateIndex {
 		return false
+	}
+	if job.Stop { // a stopped service shows how its containers exited
+		return s.isKeptByProject(job) && isInGroup(job, a) && s.newestInSlot(job, a) == a
+	}
+	if job.IsBatch() && s.isKeptByProject(job) && s.newestInSlot(job, a).Job.Version > a.Job.Version {
+		return false // the result of an earlier run
 	}
 	evicted := a.DesiredStatus == cluster.DesiredEvict && !job.IsSystem() // it explains why its index is empty
 	if job.IsBatch() {
@@ -244,11 +249,8 @@ func (s *garbageSet) lastServing(job *cluster.Job, group string) *cluster.Alloca
 // command returns the command that deletes the marked objects that no remaining object references.
 func (s *garbageSet) command() *state.GC {
 	reap := &state.GC{Jobs: s.jobs}
-	held := map[cluster.ID]bool{} // evaluations, deployments and nodes
-	isOldNode := func(node *cluster.Node) bool {
-		return node.Status == cluster.NodeStatusDown && s.isOld(node.StatusUpdatedAt*int64(time.Second), nodeGCAge)
-	}
-	if len(s.marked) == 0 && !slices.ContainsFunc(slices.Collect(s.snapshot.Nodes()), isOldNode) {
+	held := map[cluster.ID]bool{} // evaluations and deployments
+	if len(s.marked) == 0 {
 		return reap // saves a scan of all allocations
 	}
 	for alloc := range s.snapshot.Allocs() {
@@ -256,7 +258,7 @@ func (s *garbageSet) command() *state.GC {
 			reap.Allocs = append(reap.Allocs, alloc.ID)
 			continue
 		}
-		held[alloc.EvalID], held[alloc.DeploymentID], held[alloc.NodeID] = true, true, true
+		held[alloc.EvalID], held[alloc.DeploymentID] = true, true
 		held[alloc.Details().FollowupEvalID] = true
 	}
 	for eval := range s.snapshot.Evals() {
@@ -267,18 +269,6 @@ func (s *garbageSet) command() *state.GC {
 	for deployment := range s.snapshot.Deployments() {
 		if s.marked[deployment.ID] && !held[deployment.ID] {
 			reap.Deployments = append(reap.Deployments, deployment.ID)
-		}
-	}
-	for v := range s.snapshot.Volumes(cluster.AllNamespaces) {
-		if v.Replication != nil { // without its node, a replica would be rebuilt before its delay
-			for _, replica := range v.Replication.Replicas {
-				held[replica.NodeID] = true
-			}
-		}
-	}
-	for node := range s.snapshot.Nodes() {
-		if isOldNode(node) && !held[node.ID] {
-			reap.Nodes = append(reap.Nodes, node.ID)
 		}
 	}
 	return reap

@@ -7,7 +7,6 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/build/buildjob"
-	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -54,8 +53,7 @@ var gcCases = []struct {
 		w.pauseBroker(true)
 		w.apply(&state.DeleteEvals{At: garbageTime, IDs: []cluster.ID{{1}}})
 	}, 61 * time.Minute, false, gcCounts{allocs: 1, deployments: 1}},
-	{"a node that is down, for less than a day", func(w *testState) { w.downNode() }, 23 * time.Hour, false, gcCounts{}},
-	{"a node that is down, for more than a day", func(w *testState) { w.downNode() }, 25 * time.Hour, false, gcCounts{nodes: 1}},
+	{"a node that is down stays", func(w *testState) { w.downNode() }, 1000 * time.Hour, true, gcCounts{}},
 	{"a node that is ready stays", func(w *testState) { w.readyNode() }, 1000 * time.Hour, true, gcCounts{}},
 }
 
@@ -63,6 +61,10 @@ var gcCases = []struct {
 type gcCounts struct{ jobs, evals, allocs, deployments, nodes int }
 
 const garbageTime = int64(1_700_000_000e9)
+
+func garbageAt(sn *state.Snapshot, now time.Time, all bool) *state.GC {
+	return findGarbage(sn, all, now.Sub)
+}
 
 func (w *testState) readyNode() {
 	w.apply(&state.RegisterNode{At: garbageTime, Node: newNode(nodeID, "one")})
@@ -105,7 +107,7 @@ func TestGCCollectsOldTerminalObjects(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			w := newTestState(t)
 			c.build(w)
-			reap := findGarbage(w.Snapshot(), time.Unix(0, garbageTime).Add(c.age), c.all)
+			reap := garbageAt(w.Snapshot(), time.Unix(0, garbageTime).Add(c.age), c.all)
 			got := gcCounts{len(reap.Jobs), len(reap.Evals), len(reap.Allocs), len(reap.Deployments), len(reap.Nodes)}
 			if got != c.want {
 				t.Errorf("after %v goes %+v, want %+v", c.age, got, c.want)
@@ -113,7 +115,7 @@ func TestGCCollectsOldTerminalObjects(t *testing.T) {
 			if result := w.apply(reap); result.Reaped != got.jobs+got.evals+got.allocs+got.deployments+got.nodes {
 				t.Errorf("GC deleted %d objects, want all of %+v", result.Reaped, got)
 			}
-			again := findGarbage(w.Snapshot(), time.Unix(0, garbageTime).Add(c.age), c.all)
+			again := garbageAt(w.Snapshot(), time.Unix(0, garbageTime).Add(c.age), c.all)
 			if len(again.Jobs)+len(again.Evals)+len(again.Allocs)+len(again.Deployments)+len(again.Nodes) > 0 {
 				t.Errorf("there is still garbage: %+v", again)
 			}
@@ -132,7 +134,7 @@ func TestGCCollectsAbandonedBuildEarly(t *testing.T) {
 	eval := job.NewEval(cluster.ID{1}, cluster.TriggerJobRegister, time.Unix(0, garbageTime))
 	w.apply(&state.RegisterJob{At: garbageTime, Job: job, Eval: &eval})
 	later := time.Unix(0, garbageTime).Add(2 * time.Minute)
-	if jobs := findGarbage(w.Snapshot(), later, false).Jobs; len(jobs) != 0 {
+	if jobs := garbageAt(w.Snapshot(), later, false).Jobs; len(jobs) != 0 {
 		t.Errorf("collected a pending build: %v", jobs)
 	}
 	w.readyNode()
@@ -143,35 +145,8 @@ func TestGCCollectsAbandonedBuildEarly(t *testing.T) {
 	for a := range w.Snapshot().Allocs() {
 		w.apply(&state.ReportAllocs{At: garbageTime, Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientComplete}}})
 	}
-	if reap := findGarbage(w.Snapshot(), later, false); len(reap.Jobs) != 1 || len(reap.Allocs) != 1 {
+	if reap := garbageAt(w.Snapshot(), later, false); len(reap.Jobs) != 1 || len(reap.Allocs) != 1 {
 		t.Errorf("collected %+v, want the finished build", reap)
-	}
-}
-
-// The project's next sync would start a job that an operator has stopped.
-func TestGCKeepsStoppedJobsOfASyncedProject(t *testing.T) {
-	w := newTestState(t)
-	for _, name := range []string{"synced", "other"} {
-		job := cluster.DefaultJob(cluster.JobTypeService)
-		job.ID, job.Namespace, job.Stop, job.Meta = name, "default", true, map[string]string{cluster.MetaComposeProject: name}
-		w.apply(&state.RegisterJob{At: garbageTime, Job: &job})
-	}
-	w.apply(&state.SetMeta{Key: metakey.ProjectPrefix + "default/synced", Value: []byte("{}")})
-	if jobs := findGarbage(w.Snapshot(), time.Unix(0, garbageTime).Add(100*time.Hour), false).Jobs; len(jobs) != 1 || jobs[0].ID != "other" {
-		t.Errorf("collected %v, want only the job other", jobs)
-	}
-}
-
-func TestGCKeepsStoppedComposeServiceWithRoutes(t *testing.T) {
-	w := newTestState(t)
-	for id, tag := range map[string]string{"shop-web": "ingress.host=a.test", "blog-web": "public", "file": "ingress.host=b.test"} {
-		job := cluster.DefaultJob(cluster.JobTypeService)
-		job.ID, job.Namespace, job.Stop, job.Meta = id, "default", true, map[string]string{cluster.MetaComposeProject: id[:4]}
-		job.TaskGroups = []cluster.TaskGroup{{Name: "web", Tasks: []cluster.Task{{Name: "web"}}, Services: []cluster.Service{{Name: id, Tags: []string{tag}}}}}
-		w.apply(&state.RegisterJob{At: garbageTime, Job: &job})
-	}
-	if jobs := findGarbage(w.Snapshot(), time.Unix(0, garbageTime), true).Jobs; len(jobs) != 2 || jobs[0].ID != "blog-web" || jobs[1].ID != "file" {
-		t.Errorf("collected %v, want all but shop-web", jobs)
 	}
 }
 
@@ -182,7 +157,7 @@ func TestGCCollectsLaunchesBeforeParent(t *testing.T) {
 	eval := w.launch(job, 86400)
 	later := time.Now().Add(1000 * time.Hour)
 	collected := func() (names []string) {
-		reap := findGarbage(w.Snapshot(), later, false)
+		reap := garbageAt(w.Snapshot(), later, false)
 		for _, key := range reap.Jobs {
 			names = append(names, key.ID)
 		}
@@ -216,7 +191,7 @@ func TestGCKeepsLastFailedLaunch(t *testing.T) {
 	expect := func(when string, all bool, want ...string) {
 		t.Helper()
 		var got []string
-		for _, key := range findGarbage(w.Snapshot(), time.Now().Add(1000*time.Hour), all).Jobs {
+		for _, key := range garbageAt(w.Snapshot(), time.Now().Add(1000*time.Hour), all).Jobs {
 			got = append(got, key.ID)
 		}
 		if slices.Sort(want); !slices.Equal(got, want) {
@@ -257,7 +232,7 @@ func TestGCKeepsRecentlyStoppedAllocs(t *testing.T) {
 		w.apply(&state.ReportAllocs{At: ended.UnixNano(), Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientComplete}}})
 	}
 	for after, want := range map[time.Duration]int{59 * time.Minute: 0, 61 * time.Minute: 1} {
-		if reap := findGarbage(w.Snapshot(), ended.Add(after), false); len(reap.Allocs) != want {
+		if reap := garbageAt(w.Snapshot(), ended.Add(after), false); len(reap.Allocs) != want {
 			t.Errorf("%v after stopping: %d allocations collected, want %d", after, len(reap.Allocs), want)
 		}
 	}
@@ -278,7 +253,33 @@ func TestGCKeepsCompletedSurgeAlloc(t *testing.T) {
 		w.apply(&state.ReportAllocs{At: garbageTime, Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientComplete,
 			TaskStates: []cluster.TaskState{{Name: task.Name, State: cluster.TaskDead, Events: []cluster.TaskEvent{{Type: cluster.EventTerminated}}}}}}})
 	}
-	if got := findGarbage(w.Snapshot(), time.Unix(0, garbageTime), true); len(got.Allocs)+len(got.Jobs) > 0 || w.Snapshot().AllocCount() != 1 {
+	if got := garbageAt(w.Snapshot(), time.Unix(0, garbageTime), true); len(got.Allocs)+len(got.Jobs) > 0 || w.Snapshot().AllocCount() != 1 {
 		t.Errorf("collected %+v, want nothing", got)
 	}
+}
+
+func TestGCDoesNotAgeByAClockThatIsOrWasBehind(t *testing.T) {
+	w := newTestState(t)
+	for id, at := range map[string]int64{"old": garbageTime, "recent": time.Unix(60, 0).UnixNano()} {
+		job := newJob(id, 1, 100)
+		job.Stop = true
+		w.apply(&state.RegisterJob{At: at, Job: job})
+	}
+	p, _ := w.planner()
+	clock, set := pastClock(t)
+	p.config.Clock = clock
+	expect := func(when string, want ...string) {
+		t.Helper()
+		err := p.collect(t.Context(), false)
+		var got []string
+		for job := range w.Snapshot().Jobs(cluster.AllNamespaces, "") {
+			got = append(got, job.ID)
+		}
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: jobs %q, error %v; want %q", when, got, err, want)
+		}
+	}
+	expect("in 1970", "old", "recent")
+	set()
+	expect("after the clock was set", "recent")
 }

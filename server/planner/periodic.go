@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -44,9 +45,9 @@ type cachedSchedule struct {
 // only in the state.
 func (p *Planner) runPeriodic(ctx context.Context) error {
 	known := scheduleCache{}
-	for ctx.Err() == nil {
-		snapshot, now := p.store.Snapshot(), time.Now()
-		due, next := known.due(snapshot, now, p.logger)
+	for ctx.Err() == nil && p.config.Clock.AwaitTrusted(ctx) {
+		snapshot, now := p.store.Snapshot(), p.config.Clock.Now()
+		due, next := known.due(snapshot, now, p.config.Clock, p.logger)
 		group := new(errgroup.Group)
 		group.SetLimit(maxConcurrentLaunches)
 		failed := make([]bool, len(due))
@@ -79,7 +80,7 @@ type dueLaunch struct {
 
 // due returns the jobs that are due now, and the time at which the next one becomes due without a
 // state change.
-func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, log *slog.Logger) (due []dueLaunch, next time.Time) {
+func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, clock *hostclock.Clock, log *slog.Logger) (due []dueLaunch, next time.Time) {
 	seen := map[cluster.JobKey]bool{}
 	for job, launches := range snapshot.PeriodicJobs() {
 		key := job.Key()
@@ -104,6 +105,9 @@ func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, log *slog.Lo
 		back := now.Before(s.computedAt) // the clock was set back
 		if !same || back || !s.next.IsZero() && !now.Before(s.next) {
 			t := launches.NextAction(s.slots, now)
+			if since := clock.Correct(time.Unix(0, launches.Since)).UnixNano(); since != launches.Since { // registered while the clock was behind
+				t = cluster.PeriodicAction{Restated: true, After: launches.Begin(since)}
+			}
 			s.next, s.computedAt = t.Next, now
 			if t.After != nil {
 				due = append(due, dueLaunch{job, t})
@@ -126,7 +130,10 @@ func (p *Planner) launchPeriodic(ctx context.Context, snapshot *state.Snapshot, 
 	log := p.logger.With("job", t.job.ID)
 	switch {
 	case t.Restated:
-		log.Warn("schedule start is in the future, probably due to clock skew; starting it now", "until", time.Unix(0, snapshot.Launches(t.job.Namespace, t.job.ID).Since))
+		log.Warn("periodic job was registered while the clock was wrong; restarting its schedule", "until", time.Unix(0, snapshot.Launches(t.job.Namespace, t.job.ID).Since))
+	case hasWaitingLaunch(snapshot, t.job):
+		log.Info("launch skipped: the previous launch is still waiting for a node", "slot", time.Unix(t.Slot, 0).UTC())
+		command.Launches = t.Skip()
 	case t.job.Periodic.ProhibitOverlap && hasActiveLaunch(snapshot, t.job):
 		log.Info("launch skipped: the previous launch is still running", "slot", time.Unix(t.Slot, 0).UTC())
 		command.Launches = t.Skip()
@@ -163,6 +170,23 @@ func hasActiveLaunch(snapshot *state.Snapshot, job *cluster.Job) bool {
 			if alloc.Occupies() {
 				return true
 			}
+		}
+	}
+	return false
+}
+
+// hasWaitingLaunch reports whether a launch of the job's current version runs nothing, because no node
+// can take it. Further launches would pile up, and all start at once. A launch of an earlier version
+// does not count, because the change may have removed the cause.
+func hasWaitingLaunch(snapshot *state.Snapshot, job *cluster.Job) bool {
+	for launch := range snapshot.Launched(job.Namespace, job.ID) {
+		if launch.Status == cluster.JobStatusDead || launch.Stop || launch.CreateIndex < job.JobModifyIndex {
+			continue
+		}
+		isBlocked := slices.ContainsFunc(slices.Collect(snapshot.EvalsByJob(launch.Namespace, launch.ID)),
+			func(e *cluster.Evaluation) bool { return e.Status == cluster.EvalBlocked })
+		if isBlocked && !slices.ContainsFunc(slices.Collect(snapshot.AllocsByJob(launch.Namespace, launch.ID)), (*cluster.Allocation).Occupies) {
+			return true
 		}
 	}
 	return false

@@ -1,11 +1,15 @@
 package planner
 
 import (
+	"context"
 	"log/slog"
+	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -33,7 +37,7 @@ func TestDisabledScheduleIsNotParsed(t *testing.T) {
 	l.registerPeriodic("none", cluster.PeriodicConfig{})
 	l.registerPeriodic("wrong", cluster.PeriodicConfig{Specs: []string{"30-10 * * * *"}, TimeZone: "Nowhere"})
 	l.registerPeriodic("always", cluster.PeriodicConfig{Specs: []string{"* * * * * * *"}})
-	if due, _ := (scheduleCache{}).due(l.Snapshot(), time.Now(), slog.New(slog.DiscardHandler)); len(due) != 0 {
+	if due, _ := (scheduleCache{}).due(l.Snapshot(), time.Now(), nil, slog.New(slog.DiscardHandler)); len(due) != 0 {
 		t.Errorf("due = %+v, want none", due)
 	}
 }
@@ -73,23 +77,63 @@ func TestOnlyEnabledPeriodicJobsAreDue(t *testing.T) {
 	known, log := scheduleCache{}, slog.New(slog.DiscardHandler)
 	now := time.Now()
 	next := now.Truncate(time.Hour).Add(time.Hour)
-	due, wake := known.due(l.Snapshot(), now, log)
+	due, wake := known.due(l.Snapshot(), now, nil, log)
 	if len(due) != 0 || !wake.Equal(next) || len(known) != 2 {
 		t.Fatalf("before the slot: due %+v, wake %v; want none, %v", due, wake, next)
 	}
-	due, _ = known.due(l.Snapshot(), next, log)
+	due, _ = known.due(l.Snapshot(), next, nil, log)
 	if len(due) != 2 || due[0].job.ID != "broken" || due[1].Slot != next.Unix() {
 		t.Fatalf("at the slot: %+v, want 2 due jobs", due)
 	}
-	if due, _ = known.due(l.Snapshot(), next, log); len(due) != 2 {
+	if due, _ = known.due(l.Snapshot(), next, nil, log); len(due) != 2 {
 		t.Fatalf("due before any launch = %+v, want 2", due)
 	}
 	l.apply(&state.LaunchJob{At: 1, Namespace: "default", ParentID: "hourly", CreateIndex: due[1].job.CreateIndex, Launches: due[1].After})
-	if due, _ = known.due(l.Snapshot(), next, log); len(due) != 1 {
+	if due, _ = known.due(l.Snapshot(), next, nil, log); len(due) != 1 {
 		t.Fatalf("due after a launch = %+v, want 1", due)
 	}
 	l.apply(&state.DeregisterJob{At: 1, Namespace: "default", ID: "broken"})
-	if due, wake = known.due(l.Snapshot(), next, log); len(due) != 0 || len(known) != 1 || !wake.Equal(next.Add(time.Hour)) {
+	if due, wake = known.due(l.Snapshot(), next, nil, log); len(due) != 0 || len(known) != 1 || !wake.Equal(next.Add(time.Hour)) {
 		t.Fatalf("finally: due %+v, wake %v; want none and the next hour", due, wake)
+	}
+}
+
+// pastClock returns a clock that has gone back to 1970, and a function that sets it.
+func pastClock(t *testing.T) (clock *hostclock.Clock, set func()) {
+	wall := time.Now
+	clock = hostclock.Open(hostclock.Config{Path: filepath.Join(t.TempDir(), "clock.json"), Wall: func() time.Time { return wall() }})
+	clock.Reset()
+	wall = func() time.Time { return time.Unix(60, 0) }
+	if !clock.IsBehind() {
+		t.Fatal("a clock in 1970 is trusted")
+	}
+	return clock, func() { wall = time.Now }
+}
+
+func TestScheduleIsUnchangedWhileTheClockIsBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestState(t)
+		l.registerPeriodic("tick", cluster.PeriodicConfig{Enabled: true, Specs: []string{"* * * * *"}})
+		p, _ := l.planner()
+		p.config.Clock, _ = pastClock(t)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		before := l.Snapshot().Index()
+		if err := p.runPeriodic(ctx); err != nil || l.Snapshot().Index() != before {
+			t.Errorf("runPeriodic = %v, and wrote %d entries; want none", err, l.Snapshot().Index()-before)
+		}
+	})
+}
+
+func TestJobRegisteredWhileTheClockWasBehindMissesNoLaunch(t *testing.T) {
+	l := newTestState(t)
+	clock, set := pastClock(t)
+	job := newJob("yearly", 1, 100)
+	job.Type, job.Periodic = cluster.JobTypeBatch, &cluster.PeriodicConfig{Enabled: true, Specs: []string{"@yearly"}}
+	l.apply(&state.RegisterJob{At: time.Unix(60, 0).UnixNano(), Job: job})
+	set()
+	due, _ := (scheduleCache{}).due(l.Snapshot(), clock.Now(), clock, slog.New(slog.DiscardHandler))
+	if len(due) != 1 || due[0].Slot != 0 || due[0].Missed != 0 || due[0].After.Since != clock.Correct(time.Unix(60, 0)).UnixNano() {
+		t.Errorf("due = %+v, want only a restart of the schedule", due)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
@@ -45,6 +46,8 @@ type Config struct {
 	Services func(host string) []netip.AddrPort
 	// Prometheus holds the headers and the CA for autoscaling queries.
 	Prometheus PrometheusAccess
+	// Clock tells whether the host's clock can be trusted. If it is nil, it always can.
+	Clock *hostclock.Clock
 	// Persevere runs a leader task until it finishes or the context is done, and restarts it if it
 	// fails.
 	Persevere func(ctx context.Context, what string, part func(context.Context) error)

@@ -227,7 +227,7 @@ func testGCKeepsEvictedAlloc(t *testing.T, jobType string) {
 		victim := slices.Collect(l.Snapshot().Allocs())[0].ID
 		isGarbage := func() bool {
 			synctest.Wait()
-			return slices.Contains(findGarbage(l.Snapshot(), time.Now(), true).Allocs, victim)
+			return slices.Contains(garbageAt(l.Snapshot(), time.Now(), true).Allocs, victim)
 		}
 		l.submit("high", 80, 1, 4000)
 		synctest.Wait()

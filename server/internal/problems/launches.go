@@ -82,7 +82,11 @@ func (f *finder) missedLaunch(job *cluster.Job, launches []*cluster.Job) (reason
 	if history.LastSkipped != 0 && history.LastSkipped == history.Last {
 		for _, launch := range launches {
 			if started := fromNanos(launch.SubmitTime); launch.Status != cluster.JobStatusDead && f.Now.Sub(started) > overlapTolerance {
-				return fmt.Sprintf("prohibit_overlap is set, and launch %s has been running since %s", launch.ID, formatTime(started)), fromSeconds(history.LastSkipped), launch
+				cause := "prohibit_overlap is set, and launch %s has been running since %s"
+				if !slices.ContainsFunc(slices.Collect(f.Snapshot.AllocsByJob(launch.Namespace, launch.ID)), (*cluster.Allocation).Occupies) {
+					cause = "launch %s has been waiting for a node since %s"
+				}
+				return fmt.Sprintf(cause, launch.ID, formatTime(started)), fromSeconds(history.LastSkipped), launch
 			}
 		}
 	}

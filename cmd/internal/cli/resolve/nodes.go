@@ -22,7 +22,7 @@ type ClusterNode struct {
 }
 
 // ClusterNodes merges the three lists of members, and sorts the result by name. Each list lacks
-// some: servers that run no tasks are not registered, and nodes that are down are garbage collected.
+// some: servers that run no tasks are not registered, and a node that is down may have been purged.
 func ClusterNodes(view *api.ClusterView, members []api.Trusted, registered []api.NodeListStub) []ClusterNode {
 	byID := map[cluster.ID]ClusterNode{}
 	for _, m := range members {

@@ -225,7 +225,7 @@ func printLaunches(o *cli.Output, job *cluster.Job, l *cluster.Launches, heldUp 
 		pairs = append(pairs, cli.Pair{Key: "Missed", Value: fmt.Sprintf("%d while no server was available; most recently from %s to %s", l.Missed, slot(l.LastMissed.From), slot(l.LastMissed.To))})
 	}
 	if l.Skipped > 0 {
-		pairs = append(pairs, cli.Pair{Key: "Skipped", Value: fmt.Sprintf("%d while a previous launch was running; most recently %s", l.Skipped, slot(l.LastSkipped))})
+		pairs = append(pairs, cli.Pair{Key: "Skipped", Value: fmt.Sprintf("%d while a previous launch was running or waiting; most recently %s", l.Skipped, slot(l.LastSkipped))})
 	}
 	o.Pairs(pairs)
 }
