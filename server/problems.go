@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/server/internal/notify"
 	"github.com/cluster/cluster/server/internal/problems"
 	"github.com/cluster/cluster/server/internal/routes"
+	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 )
@@ -52,6 +53,9 @@ func (s *Server) problemInput() problems.Input {
 	in.Channels = notify.Channels(in.Snapshot)
 	if peers, err := s.RaftServers(); err == nil { // fails only at shutdown
 		in.Peers = slices.DeleteFunc(peers.Servers, func(p api.RaftServer) bool { return s.Removed(p.ID) })
+	}
+	if members, err := ListTrusted(in.Snapshot); err == nil { // the server wrote the records itself
+		in.Servers = slices.DeleteFunc(members, func(m api.Trusted) bool { return m.Role != string(pki.RoleServer) })
 	}
 	return in
 }

@@ -19,6 +19,9 @@ func (f *finder) nodeName(id cluster.ID) string {
 	if n := f.Snapshot.Node(id); n != nil {
 		return n.Name
 	}
+	if i := slices.IndexFunc(f.Servers, func(s api.Trusted) bool { return s.ID == id }); i >= 0 {
+		return cmp.Or(f.Members[id].Name, f.Servers[i].Name)
+	}
 	return cmp.Or(f.Members[id].Name, id.Short())
 }
 
@@ -37,11 +40,26 @@ func (f *finder) findDownNodes() {
 			f.addDownNode(n.ID, fromSeconds(n.StatusUpdatedAt), n.SchedulingEligibility != cluster.NodeIneligible)
 		}
 	}
-	for _, peer := range f.Peers {
+	for _, peer := range f.servers() {
 		if m := f.Members[peer.ID]; f.Members != nil && !peer.Leader && f.Snapshot.Node(peer.ID) == nil && m.State != cluster.MemberAlive && !hasLeft(m) {
 			f.addDownNode(peer.ID, m.Since, true)
 		}
 	}
+}
+
+// joinTolerance is how long a new server may take to appear in gossip.
+const joinTolerance = time.Minute
+
+// servers returns the Raft peers, and as non-voters the servers that autopilot has dropped from
+// Raft. Those stay members until an operator removes them.
+func (f *finder) servers() []api.RaftServer {
+	all := slices.Clone(f.Peers)
+	for _, s := range f.Servers {
+		if f.Now.Sub(s.Joined).Abs() > joinTolerance && !slices.ContainsFunc(f.Peers, func(p api.RaftServer) bool { return p.ID == s.ID }) {
+			all = append(all, api.RaftServer{ID: s.ID})
+		}
+	}
+	return all
 }
 
 func (f *finder) addDownNode(id cluster.ID, since time.Time, critical bool) {
@@ -74,7 +92,7 @@ func (f *finder) hasFault(node cluster.ID, kind cluster.NodeFaultKind) bool {
 	})
 }
 
-// findQuorumRisk reports failed voters if the cluster cannot lose another. A cluster of one or two
+// findQuorumRisk reports failed servers if the cluster cannot lose a voter. A cluster of one or two
 // healthy servers cannot either, but its operator has chosen that.
 func (f *finder) findQuorumRisk() {
 	if f.Leaderless {
@@ -86,23 +104,26 @@ func (f *finder) findQuorumRisk() {
 	}
 	p := api.Problem{Code: api.ProblemQuorumAtRisk, Severity: api.SeverityCritical, Title: "Quorum is at risk",
 		Remedy: "Bring the failed servers back, or add a server", Command: "cluster operator autopilot health"}
-	voters, failed := 0, []string(nil)
-	for _, peer := range f.Peers {
-		if !peer.Voter {
-			continue
-		}
-		voters++
+	voters, healthy, failed := 0, 0, []string(nil)
+	for _, peer := range f.servers() {
 		since, down := f.down[peer.ID]
-		if down || f.hasFault(peer.ID, cluster.FaultRaftLog) || f.hasFault(peer.ID, cluster.FaultRaftDataLost) {
+		broken := down || f.hasFault(peer.ID, cluster.FaultRaftLog) || f.hasFault(peer.ID, cluster.FaultRaftDataLost)
+		if peer.Voter {
+			voters++
+		}
+		switch {
+		case peer.Voter && !broken:
+			healthy++
+		case peer.Voter, down: // a dead server loses its vote after a day
 			failed = append(failed, f.nodeName(peer.ID))
 		}
 		if down && (p.CausedBy == "" || since.After(p.Since)) { // the last failure has caused the risk
 			p.CausedBy, p.Since = f.downProblem(peer.ID), since
 		}
 	}
-	if healthy := voters - len(failed); len(failed) > 0 && healthy <= voters/2+1 {
+	if voters > 0 && len(failed) > 0 && healthy <= voters/2+1 {
 		slices.Sort(failed)
-		p.Detail = fmt.Sprintf("%d of %d voting servers work (failed: %s), so one more failure leaves the cluster without a leader", healthy, voters, strings.Join(failed, ", "))
+		p.Detail = fmt.Sprintf("%d of %d voting servers work (failed: %s), so one more failure leaves the cluster without a leader", healthy, healthy+len(failed), strings.Join(failed, ", "))
 		if 2*healthy <= voters { // the leader has a broken disk, and serves only reads
 			p.Detail = fmt.Sprintf("%d of %d voting servers work (failed: %s), so nothing can be changed or rescheduled", healthy, voters, strings.Join(failed, ", "))
 			p.Remedy = "Repair the failed servers"

@@ -23,6 +23,7 @@ type Input struct {
 	Snapshot   *state.Snapshot
 	Leaderless bool
 	Peers      []api.RaftServer
+	Servers    []api.Trusted                 // the members with the server role, whether in Raft or not
 	Members    map[cluster.ID]cluster.Member // nil without gossip
 	Channels   []api.Channel
 

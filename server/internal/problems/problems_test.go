@@ -226,6 +226,25 @@ func TestQuorum(t *testing.T) {
 	c.expect("no-leader critical", "disk-unwritable", "disk-unwritable")
 }
 
+// Autopilot drops a server from Raft after a day, but its host is as dead as before.
+func TestDeadServerIsAProblemUntilItIsRemoved(t *testing.T) {
+	c := newTestCluster(t)
+	c.Peers = []api.RaftServer{{ID: nodeA, Voter: true, Leader: true}, {ID: nodeB, Voter: true}}
+	c.Servers = []api.Trusted{{ID: nodeA}, {ID: nodeB}, {ID: serverD, Name: "d", Joined: c.Now}}
+	c.expect() // it has just joined
+
+	c.Now = c.Now.AddDate(1, 0, 0)
+	if p := c.expect("node-down critical: Node d is down", "  quorum-at-risk critical")[1]; !strings.Contains(p.Detail, "2 of 3 voting servers work (failed: d)") {
+		t.Errorf("detail: %q", p.Detail)
+	}
+
+	c.Peers = append(c.Peers, api.RaftServer{ID: nodeC, Voter: true})
+	c.expect("node-down critical: Node d is down") // it was replaced
+
+	c.Peers, c.Servers = c.Peers[:2], c.Servers[:2]
+	c.expect()
+}
+
 func TestHostFaults(t *testing.T) {
 	c := newTestCluster(t)
 	c.putVolume(cluster.Volume{ID: cluster.ID{1}, Name: "late", NodeID: nodeA})
@@ -348,4 +367,19 @@ func TestMissedLaunches(t *testing.T) {
 	}
 	c.report(hanging, cluster.ClientComplete)
 	c.expect()
+}
+
+func TestLaunchThatWaitsForANodeBlocksLaterOnes(t *testing.T) {
+	c := newTestCluster(t)
+	c.registerHourly("dump")
+	job := c.Snapshot.Job("default", "dump")
+	waiting := job.PeriodicLaunch(c.Now.Unix())
+	waiting.SubmitTime = c.at()
+	eval := waiting.NewEval(c.newID(), cluster.TriggerPeriodicJob, c.Now)
+	c.apply(&state.LaunchJob{At: c.at(), Namespace: "default", ParentID: job.ID, CreateIndex: job.CreateIndex, Job: waiting, Eval: &eval})
+	c.Now = c.Now.Add(time.Hour + time.Second)
+	c.launch("dump", true)
+	if p := c.expect("periodic-missed warning")[0]; !strings.Contains(p.Detail, "waiting for a node") || p.Command != "cluster job why "+waiting.ID {
+		t.Errorf("detail %q, command %q; want the waiting launch", p.Detail, p.Command)
+	}
 }
