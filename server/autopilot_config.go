@@ -20,6 +20,9 @@ const MetaAutopilot = metakey.Autopilot
 // maxStabilizationTime limits how long a cluster can be made to wait for a new voter.
 const maxStabilizationTime = time.Hour
 
+// minDeadClientTimeout is longer than a reboot takes.
+const minDeadClientTimeout = 10 * time.Minute
+
 // defaultAutopilotConfig applies until an operator changes it.
 var defaultAutopilotConfig = api.AutopilotConfig{
 	CleanupDeadServers: true, LastContactThreshold: api.TextDuration(raftTimeout), MaxTrailingLogs: 500,
@@ -60,6 +63,8 @@ func autopilotConfigProblem(c api.AutopilotConfig) string {
 		return "MaxTrailingLogs must be at least 1"
 	case c.ServerStabilizationTime < 0 || time.Duration(c.ServerStabilizationTime) > maxStabilizationTime:
 		return "ServerStabilizationTime must be between 0s and 1h"
+	case c.DeadClientTimeout != 0 && time.Duration(c.DeadClientTimeout) < minDeadClientTimeout:
+		return "DeadClientTimeout must be at least 10m, so that a reboot does not remove a client, or 0s to keep all clients"
 	case c.MinQuorum > maxVoters:
 		return fmt.Sprintf("MinQuorum must be at most %d, the maximum number of voters", maxVoters)
 	}

@@ -43,6 +43,10 @@ type AutopilotConfig struct {
 	MaxTrailingLogs         uint64       // a server that lags by more entries is unhealthy, and is not promoted
 	ServerStabilizationTime TextDuration // how long a server must have kept up before it is promoted to voter
 
+	// DeadClientTimeout is how long a client without data may be down before it is removed from the
+	// cluster. 0 means never.
+	DeadClientTimeout TextDuration
+
 	// These are settings of Nomad Enterprise, and must be false.
 	EnableRedundancyZones, DisableUpgradeMigration, EnableCustomUpgrades bool
 

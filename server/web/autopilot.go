@@ -73,6 +73,11 @@ func (h *apiHandler) writeAutopilotConfig(r *request) (writeResult, error) {
 	if err := r.decode("autopilot configuration", &config); err != nil {
 		return writeResult{}, err
 	}
+	if config.DeadClientTimeout != 0 {
+		if err := o.CheckSupported(state.KindFields05); err != nil {
+			return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "configure the dead client timeout: %w", err)
+		}
+	}
 	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		if result, before := h.cachedResult(r); before {
 			return writeResult{true, result.Index}, nil

@@ -60,10 +60,14 @@ func autopilotGetConfig(app *cli.App) *cli.Command {
 			if c.WantsStructured() {
 				return c.PrintStructured(config)
 			}
+			deadClientTimeout := "never"
+			if config.DeadClientTimeout != 0 {
+				deadClientTimeout = config.DeadClientTimeout.String()
+			}
 			c.Out.Pairs([]cli.Pair{
 				{Key: "Cleanup Dead Servers", Value: strconv.FormatBool(config.CleanupDeadServers)}, {Key: "Min Quorum", Value: strconv.FormatUint(uint64(config.MinQuorum), 10)},
 				{Key: "Last Contact Threshold", Value: config.LastContactThreshold.String()}, {Key: "Max Trailing Logs", Value: strconv.FormatUint(config.MaxTrailingLogs, 10)},
-				{Key: "Server Stabilization Time", Value: config.ServerStabilizationTime.String()},
+				{Key: "Server Stabilization Time", Value: config.ServerStabilizationTime.String()}, {Key: "Dead Client Timeout", Value: deadClientTimeout},
 			})
 			return nil
 		},
@@ -73,14 +77,16 @@ func autopilotGetConfig(app *cli.App) *cli.Command {
 func autopilotSetConfig(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "set-config", Short: "update the autopilot configuration",
-		Long:    "Settings that you omit are unchanged.",
-		Example: "cluster operator autopilot set-config -cleanup-dead-servers=false\ncluster operator autopilot set-config -min-quorum 3",
+		Long: "Settings that you omit are unchanged.",
+		Example: "cluster operator autopilot set-config -cleanup-dead-servers=false\ncluster operator autopilot set-config -min-quorum 3\n" +
+			"cluster operator autopilot set-config -dead-client-timeout 24h",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "cleanup-dead-servers", Usage: "remove a dead server from Raft once it is replaced, or after a day"},
 			&cli.UintFlag{Name: "min-quorum", Usage: "keep dead voters if fewer than `N` voters would remain"},
 			&cli.DurationFlag{Name: "last-contact-threshold", Usage: "a server is unhealthy after `DURATION` without contact to the leader"},
 			&cli.Uint64Flag{Name: "max-trailing-logs", Usage: "a server that lags by more than `N` entries is unhealthy and is not promoted"},
 			&cli.DurationFlag{Name: "server-stabilization-time", Usage: "promote a server to voter after it has kept up for `DURATION`"},
+			&cli.DurationFlag{Name: "dead-client-timeout", Usage: "remove a client without data from the cluster after it has been down for `DURATION`; 0s keeps all"},
 		},
 		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			config, err := client.AutopilotConfig(c.Ctx(), api.Query{})
@@ -92,6 +98,7 @@ func autopilotSetConfig(app *cli.App) *cli.Command {
 			cli.ApplyFlag(c, "last-contact-threshold", &config.LastContactThreshold, api.TextDuration(c.Duration("last-contact-threshold")))
 			cli.ApplyFlag(c, "max-trailing-logs", &config.MaxTrailingLogs, c.Uint64("max-trailing-logs"))
 			cli.ApplyFlag(c, "server-stabilization-time", &config.ServerStabilizationTime, api.TextDuration(c.Duration("server-stabilization-time")))
+			cli.ApplyFlag(c, "dead-client-timeout", &config.DeadClientTimeout, api.TextDuration(c.Duration("dead-client-timeout")))
 			updated, err := client.SetAutopilotConfig(c.Ctx(), *config)
 			if err != nil {
 				return err
@@ -99,8 +106,23 @@ func autopilotSetConfig(app *cli.App) *cli.Command {
 			if !updated {
 				return errors.New("update autopilot configuration: it was modified concurrently: try again")
 			}
+			if err := checkDeadClientTimeout(c, client, config.DeadClientTimeout); err != nil {
+				return err
+			}
 			c.Out.Line("Autopilot configuration updated")
 			return nil
 		},
 	})
+}
+
+// checkDeadClientTimeout fails if the leader has dropped the setting, as releases up to 0.4.0 do.
+func checkDeadClientTimeout(c *cli.Context, client *api.Client, want api.TextDuration) error {
+	if want == 0 {
+		return nil
+	}
+	stored, err := client.AutopilotConfig(c.Ctx(), api.Query{})
+	if err == nil && stored.DeadClientTimeout == 0 {
+		return errors.New("set the dead client timeout: the leader does not support it: upgrade all servers first")
+	}
+	return err
 }

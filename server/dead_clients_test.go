@@ -1,0 +1,111 @@
+package server
+
+import (
+	"encoding/json"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
+	"github.com/cluster/cluster/server/pki"
+	"github.com/cluster/cluster/server/state"
+)
+
+func TestDeadClientTimeoutRemovesOnlyDisposableClients(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		live, plain, withCopy, withImage, withVolume, server := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}, cluster.ID{4}, cluster.ID{5}, cluster.ID{6}
+		all := []cluster.ID{live, plain, withCopy, withImage, withVolume, server}
+		s := startOffline(t, t.TempDir())
+		apply := func(c state.Command) {
+			_, err := s.Apply(t.Context(), c)
+			s.must(err)
+		}
+		set := func(swap state.MetaSwap, err error) {
+			s.must(err)
+			apply(&state.SetMeta{Key: swap.Key, Value: swap.New})
+		}
+		for _, id := range all {
+			member := memberRecord{ID: id, Role: pki.RoleClient}
+			if id == server {
+				member.Role = pki.RoleServer
+			}
+			text, err := json.Marshal(member)
+			set(state.MetaSwap{Key: metakey.MemberPrefix + id.String(), New: text}, err)
+			s.registerNode(id, 1000)
+		}
+		defer s.startHeartbeats(live)()
+		apply(&state.UpsertVolume{Volume: &cluster.Volume{ID: cluster.ID{8}, Namespace: "default", Name: "data", NodeID: withVolume, State: cluster.VolumeReady}})
+		for name, holders := range map[string][]cluster.ImageHolder{
+			"copied": {{NodeID: live, Whole: true}, {NodeID: withCopy, Whole: true}},
+			"single": {{NodeID: withImage, Whole: true}, {NodeID: live}},
+		} {
+			set(s.Snapshot().PutImage(&cluster.PushedImage{Namespace: "default", Name: name, Holders: holders}))
+		}
+		expectAfter := func(d time.Duration, want ...cluster.ID) {
+			t.Helper()
+			timeutil.Sleep(t.Context(), d)
+			var got []cluster.ID
+			for node := range s.Snapshot().Nodes() {
+				got = append(got, node.ID)
+			}
+			if slices.SortFunc(got, cluster.ID.Compare); !slices.Equal(got, want) {
+				t.Fatalf("nodes = %v, want %v", got, want)
+			}
+		}
+		expectAfter(2*minDeadClientTimeout, all...)
+
+		config := defaultAutopilotConfig
+		config.DeadClientTimeout = api.TextDuration(minDeadClientTimeout)
+		set(PutAutopilotConfig(s.Snapshot(), config))
+		expectAfter(minDeadClientTimeout-time.Second, all...)
+		expectAfter(time.Minute, live, withImage, withVolume, server)
+		if !s.Removed(plain) {
+			t.Error("the removed client is still a member")
+		}
+
+		apply(&state.DeleteVolume{ID: cluster.ID{8}})
+		expectAfter(minDeadClientTimeout+time.Minute, live, withImage, server)
+	})
+}
+
+func TestDeadClientTimeoutRestartsAfterAClientWasUp(t *testing.T) {
+	store := state.New()
+	apply := func(c state.Command) {
+		text, err := state.Encode(c)
+		if err == nil {
+			_, err = store.Apply(store.Snapshot().Index()+1, text)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	setStatus := func(status string, at time.Time) {
+		apply(&state.NodeStatus{At: at.UnixNano(), ID: nodeID, Status: status})
+	}
+	start := time.Unix(1e9, 0)
+	apply(&state.RegisterNode{At: start.UnixNano(), Node: newNode(nodeID, "one")})
+	setStatus(cluster.NodeStatusDown, start)
+	down := downSince{}.update(store.Snapshot(), start)
+
+	later := start.Add(time.Hour)
+	setStatus(cluster.NodeStatusReady, later)
+	setStatus(cluster.NodeStatusDown, later)
+	if ids, next := down.update(store.Snapshot(), later).expired(store.Snapshot(), time.Hour, later); len(ids) != 0 || !next.Equal(later.Add(time.Hour)) {
+		t.Errorf("expired = %v, next check at %v; want none, and a full timeout", ids, next)
+	}
+}
+
+func TestDeadClientTimeoutOutlastsAReboot(t *testing.T) {
+	config := defaultAutopilotConfig
+	for timeout, valid := range map[time.Duration]bool{-time.Hour: false, 0: true, time.Minute: false, minDeadClientTimeout: true} {
+		config.DeadClientTimeout = api.TextDuration(timeout)
+		if problem := autopilotConfigProblem(config); (problem == "") != valid {
+			t.Errorf("%v: problem %q, want valid = %t", timeout, problem, valid)
+		}
+	}
+}
