@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
 )
@@ -25,7 +26,8 @@ type ClusterConfig struct {
 	Server   SnapshotServer
 	Version  string // of this binary, recorded in each backup
 	Logger   *slog.Logger
-	Tracker  *Tracker // receives the status; may be nil
+	Tracker  *Tracker         // receives the status; may be nil
+	Clock    *hostclock.Clock // no backup is due while it is behind
 }
 
 const (
@@ -43,7 +45,7 @@ const (
 // determines when the next is due.
 func RunCluster(ctx context.Context, c ClusterConfig) error {
 	times := newTimetable(c.Schedule.Interval, c.Schedule.Cron, c.Schedule.TimeZone)
-	for failing := false; ; {
+	for failing := false; c.Clock.AwaitTrusted(ctx); {
 		delay, now := clusterRetryDelay, time.Now()
 		err := c.backUpIfDue(ctx, times, now, &delay)
 		if err != nil && !failing && ctx.Err() == nil {
@@ -56,9 +58,10 @@ func RunCluster(ctx context.Context, c ClusterConfig) error {
 			c.Tracker.setResult(cluster.ID{}, now, err)
 		}
 		if !timeutil.Sleep(ctx, min(delay, maxClusterDelay)) {
-			return nil
+			break
 		}
 	}
+	return nil
 }
 
 // backUpIfDue writes a backup if one is due, and deletes expired ones. On success it sets *delay to
@@ -72,11 +75,10 @@ func (c ClusterConfig) backUpIfDue(ctx context.Context, times timetable, now tim
 	if err != nil {
 		return err
 	}
+	existing = slices.DeleteFunc(existing, now.Before) // the clock was ahead; they must not displace others
 	var newest time.Time
-	for _, at := range existing {
-		if !at.After(now) { // otherwise the clock was wrong
-			newest = at
-		}
+	if len(existing) > 0 {
+		newest = existing[len(existing)-1]
 	}
 	c.Tracker.setDue(cluster.ID{}, times, newest, now)
 	if !newest.IsZero() && now.Before(times.after(newest)) {
@@ -109,7 +111,7 @@ func (c ClusterConfig) backUpIfDue(ctx context.Context, times timetable, now tim
 	if err := c.Server.ReportBackup(ctx, api.KeptBackup{At: archive.At, Index: archive.Index}); err != nil { // not retried: the next backup is recorded anyway
 		c.Logger.Warn("backup written, but cannot record it in the cluster state", "path", path, "err", err)
 	}
-	for _, old := range expiredBackups(append(existing, now), now, schedule) {
+	for _, old := range expiredBackups(append(existing, now), now, schedule, times) {
 		if err := os.Remove(filepath.Join(schedule.Dir, backupPrefix+old.UTC().Format(backupTimeLayout)+backupSuffix)); err != nil {
 			return err
 		}
@@ -133,12 +135,21 @@ func listBackups(dir string) (times []time.Time, err error) {
 	return times, err
 }
 
-// expiredBackups returns the prefix of times, which is sorted oldest first, that the retention
+// expiredBackups returns the prefix of backups, which is sorted oldest first, that the retention
 // settings no longer cover. The newest backup is always kept.
-func expiredBackups(times []time.Time, now time.Time, schedule config.Backup) []time.Time {
-	expired := max(0, len(times)-schedule.Keep)
-	for schedule.KeepFor > 0 && expired < len(times)-1 && now.Sub(times[expired]) > schedule.KeepFor {
-		expired++
+//
+// A gap of more than half the retention period, in which backups were missed, does not count towards
+// their age. After a jump of the clock or a long outage, one new backup would otherwise replace all.
+func expiredBackups(backups []time.Time, now time.Time, retention config.Backup, times timetable) []time.Time {
+	expired := max(0, len(backups)-retention.Keep)
+	var age time.Duration
+	for i, next := len(backups)-1, now; i >= expired && retention.KeepFor > 0; i, next = i-1, backups[i] {
+		if gap := next.Sub(backups[i]); gap <= retention.KeepFor/2 || !next.After(times.after(times.after(backups[i]))) {
+			age += gap
+		}
+		if age > retention.KeepFor && i < len(backups)-1 {
+			return backups[:i+1]
+		}
 	}
-	return times[:expired]
+	return backups[:expired]
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
@@ -34,6 +35,7 @@ type SnapshotConfig struct {
 	Cluster cluster.ID
 	Version string // of this binary
 	Tracker *Tracker
+	Clock   *hostclock.Clock // no snapshot is due while it is behind
 	Logger  *slog.Logger
 }
 
@@ -48,18 +50,19 @@ const (
 // snapshot in the destination determines when the next is due, so a new leader needs no handover.
 func RunSnapshotPolicy(ctx context.Context, c SnapshotConfig) error {
 	var followed *api.SnapshotSchedule
-	var next time.Time
+	var next, checkedAt time.Time
 	var status Status
 	for ; timeutil.Sleep(ctx, policyPollInterval); c.Tracker.setSnapshotPolicy(status) {
 		schedule, err := c.Server.SnapshotSchedule()
-		if !c.Server.Leadership().Self || schedule == nil && err == nil {
+		if !c.Server.Leadership().Self || c.Clock.IsBehind() || schedule == nil && err == nil {
 			followed, next, status = nil, time.Time{}, Status{}
 			continue
 		}
 		now := time.Now()
-		if reflect.DeepEqual(schedule, followed) && now.Before(next) {
+		if reflect.DeepEqual(schedule, followed) && now.Before(next) && !wasSetBack(checkedAt, now) {
 			continue
 		}
+		checkedAt = now
 		if followed = schedule; status.Due.IsZero() {
 			status.Due = now
 		}
@@ -107,7 +110,7 @@ func (c SnapshotConfig) saveIfDue(ctx context.Context, s *api.SnapshotSchedule, 
 		}
 		own = slices.CompactFunc(append(own, now.Truncate(time.Second)), time.Time.Equal)
 	}
-	for _, at := range expiredBackups(own, now, config.Backup{Keep: s.Policy.Keep, KeepFor: s.Policy.KeepFor}) {
+	for _, at := range expiredBackups(own, now, config.Backup{Keep: s.Policy.Keep, KeepFor: s.Policy.KeepFor}, times) {
 		if err := to.Remove(ctx, archive.Snapshot{Cluster: c.Cluster.Short(), At: at}.Name()); err != nil {
 			return next, err
 		}

@@ -43,3 +43,7 @@ func (t timetable) period(due time.Time) time.Duration {
 	first := t.after(due.Add(-time.Second))
 	return t.after(first).Sub(first)
 }
+
+// wasSetBack reports whether the wall clock went back between two readings. The due times that were
+// computed before may then be years away.
+func wasSetBack(before, now time.Time) bool { return now.Round(0).Before(before.Round(0)) }

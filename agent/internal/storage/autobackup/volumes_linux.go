@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -29,7 +30,8 @@ type VolumeConfig struct {
 	Node     *work.Node  // holds the volumes
 	API      *api.Client // authenticated as this node
 	Logger   *slog.Logger
-	Tracker  *Tracker // receives the status; may be nil
+	Tracker  *Tracker         // receives the status; may be nil
+	Clock    *hostclock.Clock // no backup is due while it is behind
 	// Operations, if not nil, runs requested backups and restores until RunVolumes returns.
 	Operations *Operations
 }
@@ -62,6 +64,7 @@ type volumeBackupRunner struct {
 	schedule    config.VolumeBackup
 	assignments assignmentCache
 	waitUntil   time.Time // see assignmentWait; zero once the servers have responded
+	polledAt    time.Time
 	tracker     *Tracker
 	requests    *Operations
 	node        volumeSource
@@ -136,7 +139,9 @@ func RunVolumes(ctx context.Context, c VolumeConfig) error {
 	defer runner.requests.accept(&operationEnv{ctx, c.Schedule, &runner.assignments, c.Node, runner.tracker, runner.report})()
 	for {
 		results.resend(ctx)
-		runner.run(ctx, time.Now)
+		if !c.Clock.IsBehind() {
+			runner.run(ctx, time.Now)
+		}
 		if !timeutil.Sleep(ctx, volumePollInterval) {
 			return nil
 		}
@@ -145,6 +150,10 @@ func RunVolumes(ctx context.Context, c VolumeConfig) error {
 
 // run writes the due backups one at a time. A node without volumes sends no request.
 func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time) {
+	if wasSetBack(runner.polledAt, now()) {
+		clear(runner.last) // each volume's schedule starts over
+	}
+	runner.polledAt = now()
 	held := runner.node.Volumes()
 	gone := func(id cluster.ID) bool {
 		return !slices.ContainsFunc(held, func(v cluster.Volume) bool { return v.ID == id })
@@ -307,21 +316,22 @@ func predates(b archive.Backup, v cluster.Volume) bool {
 
 // save backs up a volume and deletes its expired backups. It returns no backup if a recent one
 // exists, and a backup with an error if only the deletion failed. A recent upload that could not be
-// read back is verified instead of being written again.
+// read back is verified instead of being written again. Backups from the future, written while a clock
+// was ahead, neither expire nor displace others.
 func (run *backupRun) save(ctx context.Context, v cluster.Volume, now time.Time) (*cluster.VolumeBackup, error) {
-	backups, err := run.archive.List(ctx, func(b archive.Backup) bool { return belongsToSchedule(b, v, now) })
+	backups, err := run.archive.List(ctx, func(b archive.Backup) bool { return belongsToSchedule(b, v, now) && !b.At.After(now) })
 	if err != nil {
 		return nil, err
 	}
 	suspects := run.loadSuspects(ctx, v, backups)
 	var trusted time.Time
 	for _, b := range backups {
-		if suspects[b.Name] == 0 && !b.At.After(now) {
+		if suspects[b.Name] == 0 {
 			trusted = b.At
 		}
 	}
 	run.tracker.setDue(v.ID, run.times, trusted, now)
-	if n := len(backups); n > 0 && !backups[n-1].At.After(now) {
+	if n := len(backups); n > 0 {
 		newest := backups[n-1]
 		recent := now.Before(run.times.after(newest.At))
 		if suspects[newest.Name] == unverified {
@@ -422,7 +432,7 @@ func (run *backupRun) removeExpired(ctx context.Context, v cluster.Volume, older
 		}
 	}
 	trusted = append(trusted, verified.At)
-	expired := len(expiredBackups(trusted, verified.At, config.Backup{Keep: run.plan.policy.Keep, KeepFor: run.plan.policy.KeepFor}))
+	expired := len(expiredBackups(trusted, verified.At, config.Backup{Keep: run.plan.policy.Keep, KeepFor: run.plan.policy.KeepFor}, run.times))
 	for _, b := range older {
 		if expired == 0 || !b.At.Before(trusted[expired]) {
 			break

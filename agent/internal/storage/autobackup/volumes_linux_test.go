@@ -288,3 +288,20 @@ func TestScheduleIgnoresOtherVolumesWithTheSameShortID(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupsContinueAfterAClockWasAhead(t *testing.T) {
+	const decade = 10 * 365 * 24 * time.Hour
+	to := t.TempDir()
+	_, advance := pollBackups(t, to)
+	advance(decade)
+	advance(time.Hour)
+	advance(time.Hour)
+	advance(-decade)
+	advance(time.Hour)
+	if reports := advance(time.Hour); len(reports) != 6 || reports[5].Fault != "" {
+		t.Errorf("reports = %+v, want 6 successful backups", reports)
+	}
+	if kept, _ := filepath.Glob(filepath.Join(to, "data-*-2026*")); len(kept) != 3 {
+		t.Errorf("backups with the correct date = %q, want 3", kept)
+	}
+}
