@@ -32,10 +32,11 @@ type internalCA struct {
 	key         crypto.Signer
 }
 
-// canSign reports whether the CA can issue a certificate for the name that is valid until the given
-// time.
-func (ca *internalCA) canSign(name string, until time.Time) bool {
-	return until.Before(ca.certificate.NotAfter) && slices.ContainsFunc(ca.certificate.PermittedDNSDomains, func(domain string) bool { return isInDomain(name, domain) })
+// canSign reports whether the CA can issue a certificate for the name that is valid from now for its
+// whole lifetime.
+func (ca *internalCA) canSign(name string, now time.Time) bool {
+	return !now.Before(ca.certificate.NotBefore) && now.Add(leafLifetime).Before(ca.certificate.NotAfter) &&
+		slices.ContainsFunc(ca.certificate.PermittedDNSDomains, func(domain string) bool { return isInDomain(name, domain) })
 }
 
 // newInternalCA creates a CA for the domains. It also returns the private key in PEM format.
@@ -143,15 +144,14 @@ func (m *Manager) internalCAFor(ctx context.Context, name string, now time.Time)
 	defer m.internalCAMu.Unlock()
 	cached := m.lookupRecord(cluster.CertificateAuthorityKey)
 	all := loadInternalCAs(cached)
-	until := now.Add(leafLifetime)
 	for _, i := range all {
-		if i.canSign(name, until) {
+		if i.canSign(name, now) {
 			return i, nil
 		}
 	}
 	var domains []string
 	for _, domain := range m.Inside {
-		if domain = normalizeDomain(domain); domain != "" && !slices.ContainsFunc(all, func(i *internalCA) bool { return i.canSign(domain, until) }) {
+		if domain = normalizeDomain(domain); domain != "" && !slices.ContainsFunc(all, func(i *internalCA) bool { return i.canSign(domain, now) }) {
 			domains = append(domains, domain)
 		}
 	}

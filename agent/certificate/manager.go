@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
@@ -54,6 +55,7 @@ type Config struct {
 	Node   string // ID of this node
 	Store  Store  // state shared by the ingress nodes; if nil, only custom certificates are served
 	Logger *slog.Logger
+	Clock  *hostclock.Clock // nothing is ordered or deleted while it is behind; may be nil
 	// Resolver checks that a name points to an ingress before it is ordered. Nil disables the
 	// check.
 	Resolver Resolver
@@ -282,17 +284,20 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 	wake := time.NewTimer(0)
 	defer wake.Stop()
+	clockChanged := m.Clock.Changed()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-clockChanged:
+			clockChanged = m.Clock.Changed()
 		case <-watch:
 			if !files.reload() {
 				continue
 			}
 		case <-wake.C:
 			files.reload()
-			if m.Store != nil && m.tryAcquire(gcKey) {
+			if m.Store != nil && !m.Clock.IsBehind() && m.tryAcquire(gcKey) {
 				work.Go(func() {
 					m.collectGarbage(ctx, time.Now())
 					m.postpone(gcKey, maxSleep)
@@ -418,7 +423,7 @@ type requestCache struct {
 }
 
 func (m *Manager) planInputLocked(now time.Time) planInput {
-	v := planInput{now: now, node: m.Node, names: m.wanted, requests: m.requestsLocked(), records: map[string]*cachedRecord{}, deferredUntil: m.deferredUntil, busy: m.busy}
+	v := planInput{now: now, clockBehind: m.Clock.IsBehind(), node: m.Node, names: m.wanted, requests: m.requestsLocked(), records: map[string]*cachedRecord{}, deferredUntil: m.deferredUntil, busy: m.busy}
 	for key, cached := range m.records {
 		if name, ok := strings.CutPrefix(key, namePrefix); ok {
 			v.records[name] = cached

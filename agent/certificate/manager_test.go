@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/internal/testhost"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 )
 
 // testCluster has several ingress nodes that share a store and a CA. It runs in a synctest bubble.
@@ -30,6 +31,7 @@ type testCluster struct {
 	store    *memStore
 	settings Settings
 	resolver *fakeResolver
+	clock    *hostclock.Clock
 	exchange dnsExchange // for dns-01 lookups, if the settings have resolvers
 	mu       sync.Mutex  // guards managers
 	managers []*Manager
@@ -70,7 +72,7 @@ func (tc *testCluster) start(wanted ...string) *Manager {
 }
 
 func (tc *testCluster) startWithStore(store Store, wanted ...string) *Manager {
-	m := New(Config{Settings: tc.settings, Node: fmt.Sprint("n", len(tc.managers)+1), Store: store, Logger: slog.New(slog.DiscardHandler), Resolver: tc.resolver, Transport: tc.ca})
+	m := New(Config{Settings: tc.settings, Node: fmt.Sprint("n", len(tc.managers)+1), Store: store, Clock: tc.clock, Logger: slog.New(slog.DiscardHandler), Resolver: tc.resolver, Transport: tc.ca})
 	m.exchange = tc.exchange
 	m.SetNames(wanted)
 	ctx, cancel := context.WithCancel(tc.Context())

@@ -28,6 +28,9 @@ const (
 	// leaseTimeout is how long an ordering node may fail to renew its lease before another node
 	// takes over.
 	leaseTimeout = 20 * time.Second
+	// futureCertificateDelay is the delay before an internal certificate that is not valid yet is
+	// replaced. It limits how often two nodes with different clocks replace each other's.
+	futureCertificateDelay = time.Minute
 	// week is how long the order history is kept.
 	week = 7 * 24 * time.Hour
 )
@@ -45,6 +48,7 @@ type certRequest struct {
 // planInput is the complete input of planOrders, which uses no clock and no randomness.
 type planInput struct {
 	now            time.Time
+	clockBehind    bool // now is not trusted
 	node           string
 	names          []string
 	requests       []certRequest            // the names that no certificate file covers
@@ -57,6 +61,9 @@ type planInput struct {
 // planOrders returns the requests to process now, most urgent first, and the time to plan again if
 // nothing changes earlier.
 func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
+	if v.clockBehind {
+		return nil, wakeAt
+	}
 	wakeBy := func(t time.Time) { wakeAt = earliest(wakeAt, t) }
 	obtainable := map[string]bool{}
 	reason := map[string]string{}
@@ -174,7 +181,7 @@ func (i *planInput) dueAt(w certRequest) time.Time {
 	rec := i.records[w.name]
 	if rec == nil {
 		if w.source == route.SourceACME {
-			at = latest(at, i.caBackoffUntil)
+			at = latest(at, i.plausible(i.caBackoffUntil))
 		}
 		return at
 	}
@@ -185,19 +192,32 @@ func (i *planInput) dueAt(w certRequest) time.Time {
 		return at
 	}
 	if _, ok := rec.certificate(); ok && !i.hasWrongIssuer(w, rec) && !rec.Asked {
-		at = latest(at, renewalTime(w.name, rec))
+		renewAt := renewalTime(w.name, rec)
+		if s := rec.Status[0]; s.Source == route.SourceInternal && s.Begins.After(i.now) { // the issuer's clock was ahead
+			renewAt = rec.seenAt.Add(futureCertificateDelay)
+		}
+		at = latest(at, renewAt)
 	}
 	if w.source == route.SourceACME {
-		at = latest(at, i.caBackoffUntil)
+		at = latest(at, i.plausible(i.caBackoffUntil))
 		if rec.By == i.node && rec.Chain == "" && rec.currentStatus().From != w.issuer { // the failed order was for a different CA
 			return at
 		}
-		at = latest(at, rateLimitEnd(rec.Orders, maxOrdersPerNameHour, time.Hour), rec.Barred)
+		at = latest(at, i.plausible(rateLimitEnd(rec.Orders, maxOrdersPerNameHour, time.Hour)), i.plausible(rec.Barred))
 		if rec.Absent.IsZero() && !rec.Asked { // otherwise the DNS preflight decides, because the name may resolve by now
-			at = latest(at, rec.Next)
+			at = latest(at, i.plausible(rec.Next))
 		}
 	}
 	return at
+}
+
+// plausible returns a stored time, or zero if it is so far away that a clock must have been ahead. No
+// backoff or rate limit lasts that long.
+func (i *planInput) plausible(t time.Time) time.Time {
+	if t.Sub(i.now) > 2*week {
+		return time.Time{}
+	}
+	return t
 }
 
 // hasWrongIssuer reports whether the certificate's issuer differs from the settings, and
@@ -259,7 +279,7 @@ func (i *planInput) orderBudget() (hour, slots int) {
 func (i *planInput) ordersInLastHour() (orders []int64) {
 	for _, rec := range i.records {
 		for _, at := range rec.Orders {
-			if len(rec.Status) > 0 && rec.Status[0].Source == route.SourceACME && i.now.Sub(time.Unix(at, 0)) < time.Hour {
+			if len(rec.Status) > 0 && rec.Status[0].Source == route.SourceACME && i.now.Sub(i.plausible(time.Unix(at, 0))) < time.Hour {
 				orders = append(orders, at)
 			}
 		}
