@@ -51,6 +51,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/web"
@@ -101,6 +102,7 @@ type agent struct {
 	id       cluster.ID
 	identity *link.Identity
 	trust    nodecreds.State
+	clock    *hostclock.Clock
 
 	// Communication with other nodes.
 	rpcPort       *link.Mux
@@ -168,12 +170,13 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 	if a.id, err = opts.dir.NodeID(); err != nil {
 		return nil, err
 	}
+	a.clock = hostclock.Open(hostclock.Config{Path: opts.dir.Clock(), Logger: opts.logger})
 	var hasTemplates bool
 	if a.cfg, hasTemplates, err = opts.cfg.Expand(advertise.DescribeHost()); err != nil {
 		return nil, err
 	}
 	a.apiServer, err = apiserver.Open(apiserver.Config{
-		Agent: &a.cfg, Socket: opts.dir.Socket(), Listen: opts.listen, SupervisorPID: opts.supervisorPID, Logger: opts.logger,
+		Agent: &a.cfg, Socket: opts.dir.Socket(), Listen: opts.listen, SupervisorPID: opts.supervisorPID, Clock: a.clock, Logger: opts.logger,
 	})
 	if err != nil {
 		return nil, err
@@ -295,6 +298,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 	})
 	relayDone := make(chan struct{}) // closed when the relay has stopped
 	group.Go(func() error { return a.runCredentials(serverCtx) })
+	group.Go(func() error { a.clock.Run(serverCtx); return nil })
 	group.Go(func() error { return a.advertised.Watch(serverCtx) })
 	if a.networks != nil {
 		group.Go(func() error { return a.networks.Run(serverCtx) })
@@ -317,13 +321,13 @@ func (a *agent) runComponents(ctx context.Context) error {
 	}
 	if schedule := a.cfg.Server.Backup; schedule.Dir != "" && a.server != nil {
 		group.Go(func() error {
-			return autobackup.RunCluster(serverCtx, autobackup.ClusterConfig{Schedule: schedule, Server: a.server, Version: a.version, Tracker: &a.backups, Logger: a.logger})
+			return autobackup.RunCluster(serverCtx, autobackup.ClusterConfig{Schedule: schedule, Server: a.server, Version: a.version, Tracker: &a.backups, Clock: a.clock, Logger: a.logger})
 		})
 	}
 	if a.server != nil {
 		group.Go(func() error {
 			return autobackup.RunSnapshotPolicy(serverCtx, autobackup.SnapshotConfig{
-				Server: a.server, Cluster: a.identity.Cluster(), Version: a.version, Tracker: &a.backups, Logger: a.logger})
+				Server: a.server, Cluster: a.identity.Cluster(), Version: a.version, Tracker: &a.backups, Clock: a.clock, Logger: a.logger})
 		})
 	}
 	if a.engineMigration != nil {
@@ -331,7 +335,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 	}
 	if schedule := a.cfg.Client.Backup; a.client != nil {
 		group.Go(func() error {
-			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Operations: &a.volumeOperations, Self: a.id, Node: a.client, API: a.serverClient.API(), Tracker: &a.backups, Logger: a.logger})
+			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Operations: &a.volumeOperations, Self: a.id, Node: a.client, API: a.serverClient.API(), Tracker: &a.backups, Clock: a.clock, Logger: a.logger})
 		})
 	}
 	if !a.simulated {

@@ -17,10 +17,10 @@ import (
 func (a *agent) newFactCollector() *hostfacts.Collector {
 	now := time.Now
 	if a.server != nil { // the clock that the server reports to the others
-		now = func() time.Time { return time.Unix(0, a.server.Progress().Clock) }
+		now = a.server.HostTime
 	}
 	return hostfacts.New(hostfacts.Config{
-		Agent: &a.cfg, Self: a.id, Version: a.version, IsServer: a.server != nil, Now: now, Dir: a.dir, Identity: a.identity,
+		Agent: &a.cfg, Self: a.id, Version: a.version, IsServer: a.server != nil, Now: now, Clock: a.clock, Dir: a.dir, Identity: a.identity,
 		Directory: a.directory, Gossip: a.gossip, Dialer: a.dialer, Transport: a.transport,
 		Client: a.client, Networks: a.networks, Tunnel: a.overlay.Tunnel(), ProbeTunnel: netdoctor.ProbeTunnel, Ingress: a.ingress.Load,
 		FailedLookups: func() uint64 { return a.dnsServer.Counters().Failed + a.networks.FailedLookups() },

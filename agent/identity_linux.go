@@ -62,7 +62,7 @@ func (a *agent) runCredentials(ctx context.Context) error {
 		group.Go(func() error { return a.apiServer.RenewCertificate(ctx, client, a.identity) })
 	}
 	c := nodecreds.Config{
-		Identity: a.identity, API: client, Directory: a.directory, Gossip: a.gossip, State: &a.trust, Dial: a.dial, Logger: a.logger,
+		Identity: a.identity, API: client, Directory: a.directory, Gossip: a.gossip, State: &a.trust, Dial: a.dial, Clock: a.clock, Logger: a.logger,
 	}
 	group.Go(func() error { return nodecreds.RenewCertificate(ctx, c) })
 	group.Go(func() error { return nodecreds.SyncKeyring(ctx, c) })

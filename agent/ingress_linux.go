@@ -23,7 +23,7 @@ func (a *agent) runIngress(ctx context.Context) error {
 	}
 	c := ingressctl.Config{
 		Agent: &a.cfg, Self: a.id, Dir: a.dir.Ingress(), Version: a.version, Supervisor: s.Client, API: a.serverClient.API(),
-		Directory: a.directory, Address: a.ingressAddress, Changed: a.recordChanged, HasLeft: a.hasLeft, Logger: a.logger,
+		Directory: a.directory, Address: a.ingressAddress, Changed: a.recordChanged, HasLeft: a.hasLeft, Clock: a.clock, Logger: a.logger,
 	}
 	if a.overlay != nil {
 		c.JoinOverlay = a.overlay.WakeRelay

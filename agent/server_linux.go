@@ -37,7 +37,7 @@ func (a *agent) openServer() (err error) {
 	}
 	a.server, err = server.Open(server.Config{
 		Dir: a.dir.Server(), Identity: a.identity, Name: a.cfg.Name, Bootstrap: a.cfg.Bootstrap, Closed: a.cfg.ACL.Enabled != config.RoleOff, Gossip: a.directory.GossipAddress,
-		Raft: a.rpcPort.Raft(), Beats: a.rpcPort.Heartbeats(), Dialer: a.dialer, Advertise: a.advertised.RPC, Members: a.directory, Logger: a.logger,
+		Raft: a.rpcPort.Raft(), Beats: a.rpcPort.Heartbeats(), Dialer: a.dialer, Advertise: a.advertised.RPC, Members: a.directory, Clock: a.clock, Logger: a.logger,
 		Remembered: a.directory.Servers(), NewestEpoch: a.directory.NewestEpoch, TrackedVersions: a.cfg.Server.TrackedVersions,
 		Prometheus: planner.PrometheusAccess(a.cfg.Server.Prometheus), CallNode: a.callNode,
 		Measure: a.allocUsage, Count: a.ingressCount, Services: func(host string) []netip.AddrPort { return nodedns.ResolveService(a.directory.Catalog(), host) },

@@ -26,6 +26,7 @@ const (
 	FaultBackupOverdue NodeFaultKind = "backup-overdue"
 	FaultNodePort      NodeFaultKind = "node-port" // the node does not accept some node ports
 	FaultStandbyImage  NodeFaultKind = "standby-image"
+	FaultClockBehind   NodeFaultKind = "clock-behind" // the clock is behind the node's last known time
 )
 
 // The kinds of faults that `cluster doctor` and `cluster ingress status` also find.

@@ -62,7 +62,7 @@ func (ca *caManager) issueNodeAPICert(ctx context.Context, node cluster.ID, key 
 	} else {
 		names = append(names, host)
 	}
-	certificate, err := authority.IssueAPICert(public, names, addresses, time.Now())
+	certificate, err := authority.IssueAPICert(public, names, addresses, ca.clock.Now())
 	if err != nil {
 		return nil, err
 	}

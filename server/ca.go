@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -41,6 +42,7 @@ const sealKeySize = 32
 type caManager struct {
 	logger     *slog.Logger
 	identity   *link.Identity
+	clock      *hostclock.Clock // dates certificates and join tokens
 	state      *stateClient
 	nodes      *nodeDirectory
 	raftNode   *raftNode
@@ -230,7 +232,7 @@ func (ca *caManager) runCertRenewal(ctx context.Context, hasRemoteLeader func() 
 		if hasRemoteLeader() {
 			continue
 		}
-		err := ca.renewCertificate(time.Now())
+		err := ca.renewCertificate(ca.clock.Now())
 		if err != nil && !failing {
 			ca.logger.Error("cannot renew the node certificate, retrying", "until", ca.identity.Leaf().NotAfter, "err", err)
 		}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hosthealth"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/link"
@@ -19,6 +21,7 @@ import (
 // out, and one that was reset to 1970 would accept expired tokens. The cluster time is therefore
 // the median of the servers' clocks. With two clocks it is the later one, because a clock that lost
 // its battery is behind. Each server queries the others periodically and extrapolates in between.
+// A clock that is behind its node's last known time does not count; see package hostclock.
 
 // clockReadingTTL is how long the last reading stays valid while no other server responds.
 const clockReadingTTL = time.Hour
@@ -46,8 +49,14 @@ func (s *Server) Time() time.Time {
 	if r := s.clock.Load(); r != nil {
 		return r.cluster.Add(time.Since(r.local))
 	}
+	if s.config.Clock.IsBehind() {
+		return s.config.Clock.Now()
+	}
 	return s.now()
 }
+
+// HostTime returns the time of this server's host, whether it is trusted or not.
+func (s *Server) HostTime() time.Time { return s.now() }
 
 // syncClock compares this server's clock with those of the other servers until ctx is done.
 func (s *Server) syncClock(ctx context.Context) error {
@@ -56,7 +65,11 @@ func (s *Server) syncClock(ctx context.Context) error {
 		queriedAt, others := time.Now(), s.recovery.otherServers()
 		own := s.now().Round(0)
 		responses, _ := QueryAllProgress(ctx, s.config.Dialer, others, s.Epoch())
-		median, known := medianTime(own, slices.Collect(maps.Values(responses)))
+		reports, isBehind := slices.Collect(maps.Values(responses)), s.config.Clock.IsBehind()
+		if isBehind {
+			s.yieldToTrustedClock(own, reports)
+		}
+		median, known := medianTime(own, !isBehind, reports)
 		switch before := s.clock.Load(); {
 		case known:
 			s.clock.Store(&clockReading{median, queriedAt})
@@ -73,17 +86,46 @@ func (s *Server) syncClock(ctx context.Context) error {
 	return nil
 }
 
-// medianTime returns the median of the local time and the times that other servers report, or the
-// later of the two middle values. known is false if no other server reports a time.
-func medianTime(own time.Time, others []Progress) (at time.Time, known bool) {
-	all := []time.Time{own}
+// yieldToTrustedClock transfers leadership from this server, whose clock is behind, because the leader's
+// clock starts periodic jobs and dates all records.
+func (s *Server) yieldToTrustedClock(own time.Time, others []Progress) {
+	successor, found := successorByClock(own, others)
+	if !found || !s.Leadership().Self {
+		return
+	}
+	s.logger.Warn("transferring leadership, because this host's clock is behind", "node", successor)
+	if _, err := s.Transfer(successor); err != nil {
+		s.logger.Warn("cannot transfer leadership, retrying", "node", successor, "err", err)
+	}
+}
+
+// successorByClock returns a voter that can write, and trusts a clock that is clearly ahead of own.
+func successorByClock(own time.Time, others []Progress) (id cluster.ID, found bool) {
+	for _, p := range others {
+		if p.Clock != 0 && time.Unix(0, p.Clock).Sub(own) > hosthealth.CriticalSkew && p.Disk == "" && !p.Rejoining && slices.Contains(p.Voters, p.Node) {
+			return p.Node, true
+		}
+	}
+	return id, false
+}
+
+// medianTime returns the median of the local time, if it is trusted, and the times that other servers
+// report, or the later of the two middle values. known is false if no other server reports a time.
+func medianTime(own time.Time, trusted bool, others []Progress) (at time.Time, known bool) {
+	var all []time.Time
 	for _, remote := range others {
 		if remote.Clock != 0 {
 			all = append(all, time.Unix(0, remote.Clock))
 		}
 	}
+	if len(all) == 0 {
+		return own, false
+	}
+	if trusted {
+		all = append(all, own)
+	}
 	slices.SortFunc(all, time.Time.Compare)
-	return all[len(all)/2], len(all) > 1
+	return all[len(all)/2], true
 }
 
 const (
@@ -98,7 +140,7 @@ const (
 // gcExpiredTokens deletes ACL tokens that expired long ago, until ctx is done.
 func (s *Server) gcExpiredTokens(ctx context.Context) error {
 	for timeutil.Sleep(ctx, expiredTokenRetention); ctx.Err() == nil; timeutil.Sleep(ctx, tokenGCInterval) {
-		for more := true; more && ctx.Err() == nil; {
+		for more := !s.config.Clock.IsBehind(); more && ctx.Err() == nil; {
 			err := s.state.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) (over []state.MetaSwap, err error) {
 				over, err = acl.CollectExpired(sn, s.Time().Add(-expiredTokenRetention))
 				more = len(over) > 0

@@ -1,9 +1,13 @@
 package server
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 )
 
 // Each case lists the offsets of the servers' clocks, the local one first, and the expected offset
@@ -37,7 +41,7 @@ func TestClusterTimeIsMedianOfClocks(t *testing.T) {
 			}
 			others = append(others, remote)
 		}
-		if at, known := medianTime(now.Add(c.off[0]), others); !at.Equal(now.Add(c.want)) || known != c.known {
+		if at, known := medianTime(now.Add(c.off[0]), true, others); !at.Equal(now.Add(c.want)) || known != c.known {
 			t.Errorf("%v: %v, %v; want %v, %v", c.off, at.Sub(now), known, c.want, c.known)
 		}
 	}
@@ -62,5 +66,58 @@ func TestSkewedClockDoesNotAffectClusterTime(t *testing.T) {
 			t.Errorf("the leader's time = %v, want less than a minute behind", a.Time())
 		}
 		r.eventually("a report of the clock skew", func() bool { return strings.Contains(b.log.String(), "synchronize it (NTP)") })
+	}
+}
+
+// behindClock returns the clock of a node that has gone back by the offset since it last ran.
+func behindClock(t testing.TB, offset time.Duration) *hostclock.Clock {
+	var back time.Duration
+	clock := hostclock.Open(hostclock.Config{Path: filepath.Join(t.TempDir(), "clock.json"), Wall: func() time.Time { return time.Now().Add(-back) }})
+	clock.Reset()
+	back = offset
+	return clock
+}
+
+// Tokens expire by the cluster time. A single server has no other clock to compare with.
+func TestClusterTimeOfASingleServerDoesNotGoBack(t *testing.T) {
+	const decades = 30 * 365 * 24 * time.Hour
+	before := time.Now()
+	s := openServer(t, t.TempDir())
+	s.config.Clock, s.now = behindClock(t, decades), func() time.Time { return time.Now().Add(-decades) }
+	s.run()
+	if got := s.Time(); got.Before(before.Round(0)) {
+		t.Errorf("Time = %v, want %v or later", got, before)
+	}
+	if got := s.Progress().Clock; got != 0 {
+		t.Errorf("the server reports the time %v to others, want none", time.Unix(0, got))
+	}
+}
+
+func TestUntrustedClockHasNoVote(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	others := []Progress{{Clock: now.UnixNano()}, {Clock: now.Add(time.Second).UnixNano()}, {}}
+	if at, known := medianTime(time.Unix(0, 0), false, others); !known || !at.Equal(now.Add(time.Second)) {
+		t.Errorf("medianTime = %v, %t; want the later of the two trusted clocks", at, known)
+	}
+}
+
+func TestLeaderWithAClockThatIsBehindChoosesASuccessor(t *testing.T) {
+	own, id := time.Unix(1e9, 0), serverID(2)
+	for name, c := range map[string]struct {
+		change func(*Progress)
+		want   bool
+	}{
+		"a voter with a later time": {func(*Progress) {}, true},
+		"the same time":             {func(p *Progress) { p.Clock = own.Add(time.Second).UnixNano() }, false},
+		"an untrusted clock":        {func(p *Progress) { p.Clock = 0 }, false},
+		"a non-voter":               {func(p *Progress) { p.Voters = nil }, false},
+		"a full disk":               {func(p *Progress) { p.Disk = "full" }, false},
+		"a rejoining server":        {func(p *Progress) { p.Rejoining = true }, false},
+	} {
+		p := Progress{Node: id, Voters: []cluster.ID{id}, Clock: own.Add(time.Hour).UnixNano()}
+		c.change(&p)
+		if got, found := successorByClock(own, []Progress{p}); found != c.want || found && got != id {
+			t.Errorf("%s: successor %v, %t; want %t", name, got, found, c.want)
+		}
 	}
 }

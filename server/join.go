@@ -233,7 +233,7 @@ func (ca *caManager) admit(ctx context.Context, a *Admission) (*link.JoinRespons
 	if err != nil {
 		return nil, err
 	}
-	now := time.Now()
+	now := ca.clock.Now()
 	err = ca.state.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		f, err := loadJoinState(sn, a)
 		if err != nil {
@@ -339,7 +339,7 @@ func (ca *caManager) createJoinToken(ctx context.Context, request string, r api.
 	if err != nil {
 		return nil, err
 	}
-	now := time.Now()
+	now := ca.clock.Now()
 	request = cmp.Or(request, rand.Text())
 	err = ca.state.updateMeta(ctx, metaUpdate{now, request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		swaps, err := pruneAndRevokeTokens(sn, request, r, now)
@@ -475,7 +475,7 @@ func (ca *caManager) renewMemberCert(ctx context.Context, node cluster.ID, r *ap
 	if err != nil {
 		return nil, err
 	}
-	now := time.Now()
+	now := ca.clock.Now()
 	certificate, err := authority.Issue(node, member.Role, public, now)
 	if err != nil {
 		return nil, err

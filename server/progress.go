@@ -32,7 +32,7 @@ type Progress struct {
 	Seats   []cluster.ID // servers in its Raft configuration
 	Voters  []cluster.ID // the voters among Seats
 	Heard   int64        // last contact with a leader, in Unix nanoseconds; 0 if none since it started
-	Clock   int64        // its current time, in Unix nanoseconds; older servers report 0
+	Clock   int64        // its current time, in Unix nanoseconds; 0 if it does not trust its clock, or is too old to report it
 	Disk    string       `json:",omitempty"` // why it cannot write its log, or ""
 
 	// StateIndex is the index of its state snapshot, which skips Raft's own entries. Older servers
@@ -53,7 +53,10 @@ const progressTimeout = time.Second
 func (s *Server) Progress() Progress {
 	r, epoch := s.raftNode.raft, s.epochs.current()
 	p := Progress{Node: s.config.Identity.ID(), Applied: r.AppliedIndex(), Last: r.LastIndex(), Term: r.CurrentTerm(),
-		Epoch: epoch.Epoch, Known: max(epoch.Known, epoch.Epoch), Leader: s.Leadership().ID, Clock: s.now().UnixNano()}
+		Epoch: epoch.Epoch, Known: max(epoch.Known, epoch.Epoch), Leader: s.Leadership().ID}
+	if !s.config.Clock.IsBehind() {
+		p.Clock = s.now().UnixNano()
+	}
 	p.StateIndex = s.Snapshot().Index()
 	p.Rejoining = s.raftNode.rejoining.Load()
 	p.Disk = s.raftNode.logs.DiskProblem()

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/internal/metakey"
@@ -41,6 +42,7 @@ type Config struct {
 	Advertise string                  // host:port at which other servers reach this one
 	Gossip    func(cluster.ID) string // returns a node's gossip host:port, or "" if unknown; may be nil
 	Members   Members                 // nil if this server runs without gossip
+	Clock     *hostclock.Clock        // nil trusts the host's clock
 	Logger    *slog.Logger
 	// Remembered lists the servers that this node knew in its previous run. If there are none here
 	// or in its log, the server takes part in elections without querying epochs first.
@@ -161,6 +163,7 @@ func (s *Server) initComponents() {
 	s.ca = &caManager{
 		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, epochs: s.epochs,
 		identity:           c.Identity,
+		clock:              c.Clock,
 		leadership:         s.Leadership,
 		hasLiveSuccessor:   s.autopilot.hasLiveSuccessor,
 		handOverLeadership: s.autopilot.handOverLeadership,
@@ -208,6 +211,7 @@ func (s *Server) initPlanner() {
 		Services:       c.Services,
 		Prometheus:     c.Prometheus,
 		Persevere:      s.runLeaderTask,
+		Clock:          c.Clock,
 		Logger:         s.logger,
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/pki"
 )
 
@@ -23,7 +24,8 @@ type Renewal struct {
 	// Addresses returns possible addresses of the servers' port 4647, for a node whose certificate
 	// has expired.
 	Addresses func() []string
-	Dial      DialFunc // nil uses the host's network
+	Dial      DialFunc         // nil uses the host's network
+	Clock     *hostclock.Clock // decides when the certificate is due; nil trusts the host's clock
 	Logger    *slog.Logger
 }
 
@@ -45,10 +47,10 @@ func KeepCertificate(ctx context.Context, r Renewal) error {
 	failing, skewed := "", false
 	for ctx.Err() == nil {
 		delay := renewalInterval
-		err := r.RenewIfDue(ctx, time.Now())
+		err := r.RenewIfDue(ctx, r.Clock.Now())
 		if err == nil {
 			failing = ""
-			if leaf := r.Identity.Leaf(); r.Identity.Due(time.Now()) {
+			if leaf := r.Identity.Leaf(); r.Identity.Due(r.Clock.Now()) {
 				delay = clockSkewRenewalDelay
 				if !skewed {
 					r.Logger.Warn("this host's clock is outside the validity period of the renewed node certificate; correct the clock", "until", leaf.NotAfter)
@@ -60,7 +62,7 @@ func KeepCertificate(ctx context.Context, r Renewal) error {
 				r.Logger.Error("cannot renew the node certificate, retrying", "until", r.Identity.Leaf().NotAfter, "err", err)
 			}
 			failing = err.Error()
-			if time.Now().After(r.Identity.Leaf().NotAfter) {
+			if r.Clock.Now().After(r.Identity.Leaf().NotAfter) {
 				delay = expiredRetryDelay
 			}
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/ports"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/web"
 )
 
@@ -24,7 +25,8 @@ type Config struct {
 	Agent         *config.Agent
 	Socket        string // path of the Unix socket
 	Listen        ports.ListenFunc
-	SupervisorPID int // to recognize callers that run inside a task; 0 if there is no supervisor
+	SupervisorPID int              // to recognize callers that run inside a task; 0 if there is no supervisor
+	Clock         *hostclock.Clock // dates the API certificate
 	Logger        *slog.Logger
 }
 
@@ -44,6 +46,7 @@ func Open(c Config) (*Server, error) {
 	var tlsConfig *tls.Config
 	if c.Agent.HTTPS() {
 		s.certs, tlsConfig = newCertSource(c.Agent, c.Logger)
+		s.certs.clock = c.Clock
 	}
 	for _, address := range c.Agent.HTTPAddresses() {
 		listener, err := ports.ListenTCP(c.Listen, address, "HTTP", "http")

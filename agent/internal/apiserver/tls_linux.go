@@ -24,6 +24,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/advertise"
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -36,6 +37,7 @@ type certSource struct {
 	// where RenewCertificate requests one instead.
 	issue  func(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error)
 	names  []string // DNS names of this host
+	clock  *hostclock.Clock
 	logger *slog.Logger
 
 	mu     sync.Mutex // guards the fields below
@@ -111,7 +113,7 @@ func (cs *certSource) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 		}
 		return cs.issued, nil
 	}
-	at, now := ipOf(hello.Conn.LocalAddr()), time.Now()
+	at, now := ipOf(hello.Conn.LocalAddr()), cs.clock.Now()
 	if cs.issued != nil && !pki.Due(cs.issued.Leaf, now) && (!at.IsValid() || slices.ContainsFunc(cs.issued.Leaf.IPAddresses, net.IP(at.AsSlice()).Equal)) {
 		return cs.issued, nil
 	}
@@ -153,7 +155,7 @@ func (s *Server) renewIfDue(ctx context.Context, servers *api.Client, identity *
 	s.certs.mu.Lock()
 	cert := s.certs.issued
 	s.certs.mu.Unlock()
-	if cert != nil && !pki.Due(cert.Leaf, time.Now()) {
+	if cert != nil && !pki.Due(cert.Leaf, s.cfg.Clock.Now()) {
 		return nil
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -36,6 +36,9 @@ func (d Dir) Gossip() string { return filepath.Join(string(d), "gossip") }
 // Nodes returns the file that caches the addresses of other nodes.
 func (d Dir) Nodes() string { return filepath.Join(string(d), "nodes.json") }
 
+// Clock returns the file that stores the last known time.
+func (d Dir) Clock() string { return filepath.Join(string(d), "clock.json") }
+
 // Client returns the directory of the client's state.
 func (d Dir) Client() string { return filepath.Join(string(d), "client") }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/hosthealth"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -26,7 +27,7 @@ func (c *Collector) Checks() []faultwatch.Check {
 	resolvers := resolverCheck(c.cfg.FailedLookups, func(ctx context.Context) []api.ResolverFacts {
 		return probeResolvers(ctx, nodedns.Upstreams()())
 	})
-	return []faultwatch.Check{c.checkVolumes, ingress, resolvers, c.clockCheck(), c.checkCertificates, c.checkFsync,
+	return []faultwatch.Check{c.checkVolumes, ingress, resolvers, c.clockCheck(), c.checkClockBehind, c.checkCertificates, c.checkFsync,
 		afterOverload(c.cfg.Gossip.Overloaded, c.tunnelCheck()), afterOverload(c.cfg.Gossip.Overloaded, c.rpcCheck())}
 }
 
@@ -71,6 +72,10 @@ func (c *Collector) clockCheck() faultwatch.Check {
 	const healthyInterval, faultyInterval = 10 * time.Minute, 30 * time.Second
 	var last time.Time
 	return func(ctx context.Context, previous []cluster.NodeFault) []cluster.NodeFault {
+		if c.cfg.Clock.IsBehind() { // checkClockBehind reports it
+			last = time.Time{}
+			return nil
+		}
 		interval, elapsed := healthyInterval, time.Since(last)
 		if len(previous) > 0 {
 			interval = faultyInterval
@@ -78,14 +83,8 @@ func (c *Collector) clockCheck() faultwatch.Check {
 		if wasSet := (time.Since(last.Round(0)) - elapsed).Abs() > time.Second; elapsed < interval && !wasSet {
 			return previous
 		}
-		var servers []cluster.ID
-		for _, m := range choosePeers(c.cfg.Self, c.cfg.Directory.Members()) {
-			if m.Server {
-				servers = append(servers, m.Node)
-			}
-		}
 		start, own := time.Now(), c.cfg.Now().Round(0)
-		clocks := c.cfg.ServerClocks(ctx, servers)
+		clocks := c.serverClocks(ctx)
 		if len(clocks) == 0 || time.Since(start) > hosthealth.CriticalSkew/2 { // the agent may have been suspended
 			return nil
 		}
@@ -94,6 +93,45 @@ func (c *Collector) clockCheck() faultwatch.Check {
 		}
 		return clockFaults(own, clocks)
 	}
+}
+
+// serverClocks returns the time of the other live servers that trust their clocks.
+func (c *Collector) serverClocks(ctx context.Context) []time.Time {
+	var servers []cluster.ID
+	for _, m := range choosePeers(c.cfg.Self, c.cfg.Directory.Members()) {
+		if m.Server {
+			servers = append(servers, m.Node)
+		}
+	}
+	return c.cfg.ServerClocks(ctx, servers)
+}
+
+// checkClockBehind reports a clock that is behind the node's last known time. If most servers confirm
+// the clock, that time was wrong instead, and is reset.
+func (c *Collector) checkClockBehind(ctx context.Context, _ []cluster.NodeFault) []cluster.NodeFault {
+	if !c.cfg.Clock.IsBehind() {
+		return nil
+	}
+	servers := lists.Count(c.cfg.Directory.Members(), func(m cluster.Member) bool { return m.Server && !m.Left && m.State != cluster.MemberLeft })
+	own := c.cfg.Now().Round(0)
+	if isConfirmed(own, c.cfg.IsServer, c.serverClocks(ctx), servers) {
+		c.cfg.Clock.Reset()
+		return nil
+	}
+	text := fmt.Sprintf("it shows %s, but the node was running on %s; its periodic jobs, scheduled backups and garbage collection are paused",
+		own.UTC().Format(time.DateOnly), c.cfg.Clock.Mark().UTC().Format("2006-01-02 at 15:04 UTC"))
+	return []cluster.NodeFault{{Kind: cluster.FaultClockBehind, Critical: true, Text: text}}
+}
+
+// isConfirmed reports whether a majority of the servers shows the same time as own. trusted has only the
+// other servers that trust their clocks, because hosts that all boot in 1970 agree too. A server counts
+// itself, but not alone.
+func isConfirmed(own time.Time, isServer bool, trusted []time.Time, servers int) bool {
+	votes := lists.Count(trusted, func(t time.Time) bool { return t.Sub(own).Abs() <= hosthealth.CriticalSkew })
+	if isServer && votes > 0 {
+		votes++
+	}
+	return votes > min(servers, maxServerPeers)/2
 }
 
 // clockFaults compares a clock with the cluster time: the median of the servers' clocks, or the later

@@ -56,6 +56,32 @@ func TestClockFaults(t *testing.T) {
 	}
 }
 
+func TestMajorityOfServersConfirmsAClock(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	same, other := now.Add(time.Second), now.AddDate(1, 0, 0)
+	for name, c := range map[string]struct {
+		isServer bool
+		trusted  []time.Time
+		servers  int
+		want     bool
+	}{
+		"single server":                  {true, nil, 1, false},
+		"all servers boot in the past":   {true, nil, 3, false},
+		"server and one of two others":   {true, []time.Time{same, other}, 3, true},
+		"server and one of four others":  {true, []time.Time{same}, 5, false},
+		"server against the others":      {true, []time.Time{other, other}, 3, false},
+		"client and its only server":     {false, []time.Time{same}, 1, true},
+		"client and one of three":        {false, []time.Time{same, other, other}, 3, false},
+		"client and two of three":        {false, []time.Time{same, same}, 3, true},
+		"client without a live server":   {false, nil, 1, false},
+		"client that knows of no server": {false, nil, 0, false},
+	} {
+		if got := isConfirmed(now, c.isServer, c.trusted, c.servers); got != c.want {
+			t.Errorf("%s: isConfirmed = %t, want %t", name, got, c.want)
+		}
+	}
+}
+
 func TestCertificateFaults(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Unix(1e9, 0)

@@ -28,6 +28,7 @@ import (
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/diskio"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )
@@ -39,6 +40,7 @@ type Config struct {
 	Version  string // of this binary
 	IsServer bool
 	Now      func() time.Time // the host's clock
+	Clock    *hostclock.Clock
 	Dir      datadir.Dir
 	Identity *link.Identity
 

@@ -36,6 +36,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
@@ -66,6 +67,7 @@ type Config struct {
 	Changed     chan<- struct{}   // gets a non-blocking send when VirtualIP changes
 	JoinOverlay func()            // called when NeedsOverlay becomes true; must not block, and may be nil
 	HasLeft     func() bool       // reports whether the node has left the cluster
+	Clock       *hostclock.Clock
 	Logger      *slog.Logger
 }
 
@@ -112,7 +114,7 @@ func New(cfg Config) (*Controller, error) {
 		proxy: ingress.Client{Dir: cfg.Dir},
 		idle:  idleServices{known: make(chan struct{}), changed: make(chan struct{}, 1)},
 		certificates: certificate.New(certificate.Config{
-			Settings: certificateSettings(&cfg.Agent.Ingress), Node: cfg.Self.String(), Logger: cfg.Logger,
+			Settings: certificateSettings(&cfg.Agent.Ingress), Node: cfg.Self.String(), Clock: cfg.Clock, Logger: cfg.Logger,
 			Store:    &certificateStore{client: cfg.API, node: cfg.Self, file: filepath.Join(cfg.Dir, "certificates.json"), log: cfg.Logger},
 			Resolver: net.DefaultResolver, HostResolvers: nodedns.Upstreams(),
 			Addresses: func() []netip.Addr { return cfg.Directory.Catalog().Ingresses() },

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )
@@ -29,12 +30,13 @@ type Config struct {
 	Gossip    *gossip.Gossip
 	State     *State                                                               // updated by SyncKeyring
 	Dial      func(ctx context.Context, network, address string) (net.Conn, error) // nil uses the host network
+	Clock     *hostclock.Clock
 	Logger    *slog.Logger
 }
 
 // RenewCertificate renews the node certificate before it expires, until ctx is done.
 func RenewCertificate(ctx context.Context, c Config) error {
-	return link.KeepCertificate(ctx, link.Renewal{Identity: c.Identity, Addresses: c.rpcAddresses, Dial: c.Dial, Logger: c.Logger,
+	return link.KeepCertificate(ctx, link.Renewal{Identity: c.Identity, Addresses: c.rpcAddresses, Dial: c.Dial, Clock: c.Clock, Logger: c.Logger,
 		Ask: func(ctx context.Context, key []byte) ([]byte, error) {
 			return c.API.RenewSelf(ctx, c.Identity.ID(), key)
 		}})

@@ -32,6 +32,8 @@ var hostProblems = map[cluster.NodeFaultKind]api.Problem{
 		Remedy: "Correct the host's /etc/resolv.conf, or allow UDP port 53 to its resolvers"},
 	cluster.FaultClock: {Code: api.ProblemClockSkew, Title: "The clock of node %s differs from the servers' clocks",
 		Remedy: hosthealth.RemedyClock},
+	cluster.FaultClockBehind: {Code: api.ProblemClockSkew, Title: "The clock of node %s has gone back in time",
+		Remedy: hosthealth.RemedyClock + ". If the clock is right, delete clock.json in the node's data directory"},
 	cluster.FaultNodeCertificate: {Code: api.ProblemCertificateExpiring, Title: "The node certificate of %s is not being renewed",
 		Remedy: hosthealth.RemedyNodeCertificate},
 	cluster.FaultAPICertificate: {Code: api.ProblemCertificateExpiring, Title: "The API certificate of node %s is expiring",
