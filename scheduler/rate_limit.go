@@ -17,13 +17,19 @@ import (
 // rateLimitWindow is the period over which automatic actions are counted.
 const rateLimitWindow = time.Hour
 
+// isRecent reports whether a time, in Unix nanoseconds, is within rateLimitWindow. One far in the future
+// is from a wrong clock, and would otherwise count for years.
+func isRecent(nanos int64, now time.Time) bool {
+	return now.Sub(time.Unix(0, nanos)).Abs() < rateLimitWindow
+}
+
 // maxAutoReverts limits a job's automatic rollbacks within rateLimitWindow.
 const maxAutoReverts = 5
 
 // countAutoReverts counts the automatic rollbacks among the deployments within rateLimitWindow.
 func countAutoReverts(deployments []*cluster.Deployment, now time.Time) int {
 	return lists.Count(deployments, func(d *cluster.Deployment) bool {
-		return d.RollbackVersion() != nil && now.Sub(time.Unix(0, d.ModifyTime)) < rateLimitWindow
+		return d.RollbackVersion() != nil && isRecent(d.ModifyTime, now)
 	})
 }
 
@@ -53,7 +59,7 @@ func Throttle(eval *cluster.Evaluation, evals iter.Seq[*cluster.Evaluation], ins
 	}
 	planned, last := 0, int64(0)
 	for e := range evals {
-		if e.Status == cluster.EvalComplete && isAutomatic(e) && e.JobModifyIndex == eval.JobModifyIndex && now.Sub(time.Unix(0, e.ModifyTime)) < rateLimitWindow {
+		if e.Status == cluster.EvalComplete && isAutomatic(e) && e.JobModifyIndex == eval.JobModifyIndex && isRecent(e.ModifyTime, now) {
 			planned, last = planned+1, max(last, e.ModifyTime)
 		}
 	}
@@ -85,7 +91,7 @@ func (p *planner) isThrottled(s *slot) bool {
 		return p.isEvalPending(followupID) && !p.isDisconnectTimeout(followupID)
 	}
 	moves := lists.Count(p.in.Allocs, func(a *cluster.Allocation) bool {
-		return a.TaskGroup == lost.TaskGroup && a.Index == lost.Index && a.ClientStatus == cluster.ClientLost && p.in.Now.Sub(time.Unix(0, a.ModifyTime)) < rateLimitWindow
+		return a.TaskGroup == lost.TaskGroup && a.Index == lost.Index && a.ClientStatus == cluster.ClientLost && isRecent(a.ModifyTime, p.in.Now)
 	})
 	if moves < lostReplacementBurst {
 		return false

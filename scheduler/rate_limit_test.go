@@ -35,6 +35,7 @@ func TestAutomaticEvaluationsAreThrottled(t *testing.T) {
 		{"a large job", next, planned(evalBurst, cluster.TriggerDeploymentWatcher), 1, now, 0},
 		{"frequent user changes", next, planned(2*evalBurst, cluster.TriggerJobRegister), 0, now, 0},
 		{"an hour later", next, planned(evalBurst, cluster.TriggerAllocFailure), 0, now.Add(time.Hour), 0},
+		{"after a clock was ahead", next, planned(evalBurst, cluster.TriggerAllocFailure), 0, now.Add(-24 * time.Hour), 0},
 		{"a recent user change", &cluster.Evaluation{TriggeredBy: cluster.TriggerDeploymentWatcher, JobModifyIndex: 9}, planned(2*evalBurst, cluster.TriggerDeploymentWatcher), 0, now, 0},
 		{"user request", &cluster.Evaluation{TriggeredBy: cluster.TriggerJobRegister}, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
 		{"user promotion", Step(&cluster.Deployment{}, &cluster.Job{}, [16]byte{}), planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},

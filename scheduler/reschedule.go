@@ -44,7 +44,7 @@ func reschedulePolicy(j *cluster.Job, g *cluster.TaskGroup) *cluster.RescheduleP
 func nextDelay(policy *cluster.ReschedulePolicy, failed time.Time, events []cluster.RescheduleEvent) (time.Duration, bool) {
 	if !policy.Unlimited {
 		recent := lists.Count(events, func(e cluster.RescheduleEvent) bool {
-			return failed.Sub(time.Unix(0, e.RescheduleTime)) < policy.Interval
+			return failed.Sub(time.Unix(0, e.RescheduleTime)).Abs() < policy.Interval
 		})
 		if recent >= policy.Attempts {
 			return 0, false
@@ -75,7 +75,7 @@ func nextDelay(policy *cluster.ReschedulePolicy, failed time.Time, events []clus
 // reschedule decides when a failed allocation is replaced, and returns the delay. at only matters
 // for rescheduleLater. Only the servers' clock is used, so a node's wrong clock has no effect.
 func (p *planner) reschedule(a *cluster.Allocation, policy *cluster.ReschedulePolicy) (v rescheduleDecision, at time.Time, delay time.Duration) {
-	failed := time.Unix(0, a.ModifyTime)
+	failed := time.Unix(0, min(a.ModifyTime, p.in.Now.UnixNano())) // the leader's clock may have been ahead
 	details := a.Details()
 	delay, again := nextDelay(policy, failed, details.Reschedules)
 	if !again {

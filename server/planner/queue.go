@@ -116,11 +116,22 @@ func (p *Planner) awaitResume(ctx context.Context, snapshot *state.Snapshot) {
 	Await(ctx, p.store, snapshot.Index(), time.Time{}, nil, state.SchedulerConfigKey())
 }
 
+// isRescheduleFromTheFuture reports whether a clock that was ahead has delayed the replacement of a failed
+// allocation. The job would stay down until that date.
+func isRescheduleFromTheFuture(eval *cluster.Evaluation, now time.Time) bool {
+	return eval.TriggeredBy == cluster.TriggerAllocFailure && isFromTheFuture(eval.CreateTime, now)
+}
+
+// isFromTheFuture reports whether a clock that was ahead has recorded a time, given in Unix nanoseconds.
+func isFromTheFuture(nanos int64, now time.Time) bool {
+	return time.Unix(0, nanos).Sub(now) > time.Minute
+}
+
 // dueEvals returns the evaluations to consider, in queue order, and the time at which more become due
 // without a state change. It includes blocked evaluations that are backing off.
 func (p *Planner) dueEvals(snapshot *state.Snapshot, blocked *blockedEvals, now time.Time) (due []*cluster.Evaluation, next time.Time) {
 	for eval := range snapshot.PendingEvals() {
-		if at := time.Unix(0, eval.WaitUntil); at.After(now) {
+		if at := time.Unix(0, eval.WaitUntil); at.After(now) && !isRescheduleFromTheFuture(eval, now) {
 			next = Earlier(next, at)
 			continue
 		}

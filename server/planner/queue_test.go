@@ -142,3 +142,37 @@ func TestPausedBrokerSchedulesNothingUntilResumed(t *testing.T) {
 		}
 	})
 }
+
+// The leader's clock was a year ahead when the allocation failed, and is corrected before or after the
+// leader has delayed its replacement.
+func TestFailureInTheFutureIsRescheduledAfterTheUsualDelay(t *testing.T) {
+	for _, isDelayed := range []bool{false, true} {
+		l := newTestState(t)
+		l.readyNode()
+		job := newJob("web", 1, 100)
+		job.TaskGroups[0].Update = nil
+		l.register(job)
+		p, _ := l.planner()
+		planAt := func(now time.Time) {
+			due, _ := p.dueEvals(l.Snapshot(), &blockedEvals{}, now)
+			for _, eval := range due {
+				if err := p.planOne(t.Context(), eval.ID, &blockedEvals{}); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		planAt(time.Now())
+		future := time.Now().AddDate(1, 0, 0)
+		eval := l.Snapshot().Job("default", "web").NewEval(cluster.ID{9}, cluster.TriggerAllocFailure, future)
+		if isDelayed {
+			eval.WaitUntil = future.Add(time.Minute).UnixNano()
+		}
+		for a := range l.Snapshot().Allocs() {
+			l.apply(&state.ReportAllocs{At: future.UnixNano(), Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientFailed}}, Evals: []cluster.Evaluation{eval}})
+		}
+		planAt(time.Now())
+		if planAt(time.Now().Add(time.Minute)); len(l.occupants()) != 1 {
+			t.Errorf("delayed %t: the allocation was not replaced within a minute", isDelayed)
+		}
+	}
+}

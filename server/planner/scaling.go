@@ -189,7 +189,7 @@ func (p *Planner) evaluateGroup(ctx context.Context, config cluster.AutoscalingC
 	group := job.Group(g.group)
 	allocs := runningAllocs(snapshot, job, group)
 	in := scaling.Input{Now: start, Rules: g.rules, Count: group.Count, Min: 0, Max: cluster.MaxCount, Past: g.past,
-		Changed: lastScaledAt(snapshot, job, group), Figures: p.collectMetrics(ctx, config, g, group, allocs, start)}
+		Changed: lastScaledAt(snapshot, job, group, start), Figures: p.collectMetrics(ctx, config, g, group, allocs, start)}
 	if minCount := group.Scaling.Min; minCount != nil {
 		in.Min = int(*minCount)
 	}
@@ -313,9 +313,9 @@ func (p *Planner) recordScalingEvent(ctx context.Context, snapshot *state.Snapsh
 
 // lastScaledAt returns the time of the group's last scaling event that changed its count, whoever
 // requested it, or zero.
-func lastScaledAt(snapshot *state.Snapshot, job *cluster.Job, group *cluster.TaskGroup) time.Time {
+func lastScaledAt(snapshot *state.Snapshot, job *cluster.Job, group *cluster.TaskGroup, now time.Time) time.Time {
 	for _, e := range snapshot.ScalingEvents(job.Namespace, job.ID)[group.Name] {
-		if e.Count != nil && *e.Count != e.PreviousCount {
+		if e.Count != nil && *e.Count != e.PreviousCount && !isFromTheFuture(e.Time, now) {
 			return time.Unix(0, e.Time)
 		}
 	}

@@ -284,3 +284,15 @@ func TestQueryExternalMetric(t *testing.T) {
 		}
 	}
 }
+
+func TestScalingEventFromTheFutureStartsNoCooldown(t *testing.T) {
+	l := newTestState(t)
+	l.register(newJob("web", 1, 100))
+	job, at, count := l.Snapshot().Job("default", "web"), time.Now(), int64(2)
+	l.apply(&state.ScaleJob{At: at.UnixNano(), Namespace: "default", ID: "web", Group: "app", JobModifyIndex: job.JobModifyIndex, Event: cluster.ScalingEvent{Count: &count}})
+	for now, want := range map[time.Time]time.Time{at: at, at.AddDate(-1, 0, 0): {}} {
+		if got := lastScaledAt(l.Snapshot(), job, &job.TaskGroups[0], now); !got.Equal(want) {
+			t.Errorf("at %v: lastScaledAt = %v, want %v", now, got, want)
+		}
+	}
+}
