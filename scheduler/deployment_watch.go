@@ -21,7 +21,7 @@ type Progress struct {
 // allocations, and at Progress.Wake. It ends a deployment that has succeeded or failed, extends the
 // deadline after progress, and requests an evaluation when the next step is possible.
 //
-// The input needs no Eval, but needs the nodes, because Watch tests a step by scheduling it. It
+// The input needs no Eval, but all else, because Watch tests a step by scheduling it. It
 // does nothing without an active deployment, or if the job was stopped or changed, since that
 // change's evaluation cancels the deployment. Repeated calls are harmless: no step is requested
 // while an evaluation is pending.

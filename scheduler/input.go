@@ -18,7 +18,7 @@ type Input struct {
 	Allocs     []*cluster.Allocation // all of the job's, of any version and status, in a stable order
 	Deployment *cluster.Deployment   // the job's newest, or nil
 	Evals      []*cluster.Evaluation // the job's other unfinished evaluations: blocked, pending or delayed
-	Returning  *cluster.Job          // the rollback target from RollbackVersion, or nil; unused by Watch
+	Returning  *cluster.Job          // the rollback target from RollbackVersion, or nil
 
 	// ScalingEvents are the job's, by group. They tell which versions were created by scaling.
 	ScalingEvents map[string][]cluster.ScalingEvent

@@ -18,8 +18,8 @@ import (
 // an unplaceable job stays active, so there can be thousands.
 const deploymentScanPause = 50 * time.Microsecond
 
-// allocScanPause is the further pause per allocation and node that the checks have read. Without it,
-// the reports of large deployments would keep one core busy.
+// allocScanPause is the further pause per allocation, volume and node that the checks have read. Without
+// it, the reports of large deployments would keep one core busy.
 const allocScanPause = 5 * time.Microsecond
 
 // watchDeployments checks the progress of active deployments, and creates an evaluation when the
@@ -29,21 +29,18 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 	for ctx.Err() == nil {
 		snapshot, now := p.store.Snapshot(), time.Now()
 		next, active := time.Time{}, 0
-		var shared scheduler.Input // the parts that are the same for all deployments
-		scanned := 0               // allocations
+		var nodes roundNodes
+		scanned := 0 // allocations, volumes and nodes
 		keys := []state.Key{state.TableKey(state.Deployments)}
 		commits := new(errgroup.Group) // concurrent, so that Raft can batch them
 		commits.SetLimit(maxConcurrentCommits)
 		for deployment := range snapshot.ActiveDeployments() {
 			if active++; active == 1 { // the other tables matter only if there is an active deployment
-				shared.Nodes = p.overlay.nodes(snapshot, cluster.JobKey{})
-				shared.Standby = p.config.Understood(state.KindNumberAllocs) == nil
-				shared.Roles = p.config.Understood(state.KindCommitRoles) == nil
+				scanned += snapshot.MaxNodes()
 				keys = append(keys, state.TableKey(state.Evals), state.TableKey(state.Allocs), state.TableKey(state.Nodes))
 			}
-			in := p.deploymentInput(snapshot, deployment, now)
-			in.Nodes, in.Standby, in.Roles = shared.Nodes, shared.Standby, shared.Roles
-			scanned += len(in.Allocs)
+			in := p.deploymentInput(snapshot, deployment, &nodes, now)
+			scanned += len(in.Allocs) + len(in.Volumes)
 			progress := scheduler.Watch(in)
 			if !progress.Wake.IsZero() {
 				next = Earlier(next, progress.Wake)
@@ -64,34 +61,18 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 			return err
 		}
 		PauseAfterScan(ctx, active, deploymentScanPause)
-		PauseAfterScan(ctx, scanned+len(shared.Nodes), allocScanPause)
+		PauseAfterScan(ctx, scanned, allocScanPause)
 		Await(ctx, p.store, snapshot.Index(), next, nil, keys...)
 	}
 	return nil
 }
 
-// deploymentInput builds the input for checking a deployment's progress.
-func (p *Planner) deploymentInput(snapshot *state.Snapshot, d *cluster.Deployment, now time.Time) scheduler.Input {
-	in := scheduler.Input{
-		Now: now, Seed: randomSeed(), Deployment: d, SnapshotIndex: snapshot.Index(),
-		Job:    snapshot.Job(d.Namespace, d.JobID),
-		Allocs: slices.Collect(snapshot.AllocsByJob(d.Namespace, d.JobID)),
-	}
-	in.ScalingEvents = snapshot.ScalingEvents(d.Namespace, d.JobID)
-	for eval := range snapshot.EvalsByJob(d.Namespace, d.JobID) {
-		if !eval.Done() {
-			in.Evals = append(in.Evals, eval)
-		}
-	}
-	if len(in.Allocs) == 0 { // Watch needs the rest only to try a step, and there is none
-		return in
-	}
-	// Watch requests an evaluation for a step that lacks capacity, unless one is blocked already.
-	// Then it must see that the step can preempt.
-	if len(in.Evals) > 0 {
-		in.Config = p.schedulerConfig(snapshot, in.Job)
-		p.addPreemption(&in, snapshot)
-	}
+// deploymentInput builds the input for checking a deployment's progress. It must be that of a real plan:
+// for a step that only the trial plan has, Watch would request one evaluation after another.
+func (p *Planner) deploymentInput(snapshot *state.Snapshot, d *cluster.Deployment, nodes *roundNodes, now time.Time) scheduler.Input {
+	eval := &cluster.Evaluation{Namespace: d.Namespace, JobID: d.JobID}
+	in := p.inputWithNodes(snapshot, eval, nodes.forJob(p, snapshot, jobOf(eval)))
+	in.Now, in.Deployment = now, d
 	return in
 }
 

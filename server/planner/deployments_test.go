@@ -2,6 +2,10 @@ package planner
 
 import (
 	"context"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -165,4 +169,81 @@ func TestConcurrentlyFailedDeploymentIsNotStable(t *testing.T) {
 			t.Errorf("stable before: %v, now %v, with a deployment that is %s; want no change and failed", before, sn.Job("default", "web").Stable, sn.Deployment(seen.ID).Status)
 		}
 	}
+}
+
+// deployOrdered runs a planner until the test ends, and waits until it has placed the first of two ordered
+// allocations, which share a volume on the only node. It must be called in a synctest bubble.
+func deployOrdered(t *testing.T, edit func(*Config)) (*testState, *cluster.Allocation) {
+	l, node := newTestState(t), newNode(nodeID, "one")
+	node.Attributes = map[string]string{"driver.raw_exec.host_volumes": "1", cluster.AttributeDynamicVolumes: "1",
+		cluster.AttributeJobFeatures: strconv.Itoa(cluster.NewestFeatureLevel())}
+	l.apply(&state.RegisterNode{At: 1, Node: node})
+	l.apply(&state.NodeStatus{At: 1, ID: nodeID, Status: cluster.NodeStatusReady})
+	l.apply(&state.SwapVolumes{Volumes: []*cluster.Volume{{ID: cluster.ID{7}, Namespace: "default", Name: "data", NodeID: nodeID, State: cluster.VolumeReady}}})
+	job := newJob("db", 2, 100)
+	job.TaskGroups[0].Ordered = true
+	job.TaskGroups[0].Volumes = map[string]*cluster.VolumeRequest{"data": {Name: "data", Type: "host", Source: "data"}}
+	l.register(job)
+
+	p, _ := l.planner()
+	edit(&p.config)
+	var loops sync.WaitGroup
+	loops.Go(func() { p.config.Persevere(t.Context(), "plan", p.planEvaluations) })
+	loops.Go(func() { p.config.Persevere(t.Context(), "watch", p.watchDeployments) })
+	t.Cleanup(loops.Wait)
+	time.Sleep(time.Second)
+	placed := slices.Collect(l.Snapshot().AllocsByJob("default", "db"))
+	if len(placed) != 1 {
+		t.Fatalf("%d allocations, want that of the first index", len(placed))
+	}
+	return l, placed[0]
+}
+
+// expectFewEvals fails if the watcher keeps requesting a step that only its trial plan has.
+func (l *testState) expectFewEvals() {
+	l.t.Helper()
+	time.Sleep(10 * time.Second)
+	if evals := slices.Collect(l.Snapshot().EvalsByJob("default", "db")); len(evals) > 5 {
+		l.t.Errorf("%d evaluations in ten seconds, want at most 5", len(evals))
+	}
+}
+
+func TestDeploymentWaitsForTheNodeOfItsVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, first := deployOrdered(t, func(*Config) {})
+		now := time.Now()
+		l.apply(&state.NodeStatus{At: now.UnixNano(), ID: nodeID, Status: cluster.NodeStatusDown})
+		l.apply(&state.UpsertEvals{At: now.UnixNano(), Evals: []cluster.Evaluation{first.Job.NewEval(cluster.ID{8}, cluster.TriggerNodeUpdate, now)}})
+		l.expectFewEvals()
+	})
+}
+
+func TestDeploymentWaitsForANodeThatIsDeadInGossip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type gossip struct {
+			members map[cluster.ID]cluster.Member
+			changed chan struct{}
+		}
+		var current atomic.Pointer[gossip]
+		current.Store(&gossip{changed: make(chan struct{})})
+		setState := func(s cluster.MemberState) {
+			close(current.Swap(&gossip{map[cluster.ID]cluster.Member{nodeID: {State: s}}, make(chan struct{})}).changed)
+		}
+		l, first := deployOrdered(t, func(c *Config) {
+			c.Members = func() map[cluster.ID]cluster.Member { return current.Load().members }
+			c.MembersChanged = func() <-chan struct{} { return current.Load().changed }
+		})
+		setState(cluster.MemberDead)
+		now := time.Now().UnixNano()
+		l.apply(&state.ReportAllocs{At: now, Updates: []cluster.AllocUpdate{{ID: first.ID, ClientStatus: cluster.ClientRunning,
+			TaskStates: []cluster.TaskState{{Name: "main", State: cluster.TaskRunning}},
+			Health:     cluster.HealthHealthy, HealthTime: now, DeploymentID: first.DeploymentID}}})
+		l.expectFewEvals()
+
+		setState(cluster.MemberAlive)
+		time.Sleep(10 * time.Second)
+		if placed := slices.Collect(l.Snapshot().AllocsByJob("default", "db")); len(placed) != 2 {
+			t.Errorf("%d allocations after the node is back, want 2", len(placed))
+		}
+	})
 }
