@@ -31,9 +31,13 @@ func openJournal(dir string) (*journal, error) {
 	return &journal{dir: dir, before: func(string) error { return nil }, after: func(string) {}}, nil
 }
 
-// load reads all records. Corrupt files are renamed with the suffix ".bad" and returned as
-// problems. A file written by a newer version is an error.
-func (j *journal) load() (records []allocRecord, problems []error, err error) {
+// badSuffix is appended to the name of a corrupt file.
+const badSuffix = ".bad"
+
+// load reads all records, and returns corrupt files as problems. It renames those with badSuffix, because
+// their tasks may be running. After a reboot no task is, so it removes them, and those that it renamed
+// earlier. A file written by a newer version is an error.
+func (j *journal) load(rebooted bool) (records []allocRecord, problems []error, err error) {
 	entries, err := os.ReadDir(j.dir)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read journal: %w", err)
@@ -41,7 +45,8 @@ func (j *journal) load() (records []allocRecord, problems []error, err error) {
 	for _, entry := range entries {
 		path := filepath.Join(j.dir, entry.Name())
 		switch {
-		case strings.HasSuffix(entry.Name(), atomicfile.TempSuffix): // from an interrupted write
+		case strings.HasSuffix(entry.Name(), atomicfile.TempSuffix), // from an interrupted write
+			rebooted && strings.HasSuffix(entry.Name(), badSuffix):
 			os.Remove(path)
 			continue
 		case !strings.HasSuffix(entry.Name(), ".json"):
@@ -55,16 +60,39 @@ func (j *journal) load() (records []allocRecord, problems []error, err error) {
 		if errors.Is(err, errNewerVersion) {
 			return nil, nil, fmt.Errorf("read journal %s: %w", path, err)
 		}
-		if err != nil || r.Alloc.ID.String()+".json" != entry.Name() {
-			problems = append(problems, fmt.Errorf("read journal %s: %w; renamed to %s.bad", path, orMisnamed(err), entry.Name()))
-			if err := os.Rename(path, path+".bad"); err != nil {
+		switch {
+		case err == nil && r.Alloc.ID.String()+".json" == entry.Name():
+			records = append(records, r)
+		case rebooted:
+			problems = append(problems, fmt.Errorf("read journal %s: %w", path, orMisnamed(err)))
+			os.Remove(path)
+		default:
+			problems = append(problems, fmt.Errorf("read journal %s: %w; renamed to %s", path, orMisnamed(err), entry.Name()+badSuffix))
+			if err := os.Rename(path, path+badSuffix); err != nil {
 				return nil, nil, fmt.Errorf("rename corrupt journal: %w", err)
 			}
-			continue
 		}
-		records = append(records, r)
 	}
 	return records, problems, nil
+}
+
+// bootPath is the file with the ID of the boot in which the journal was last loaded. A corrupt record
+// cannot tell its own boot, and file times depend on the clock.
+func (j *journal) bootPath() string { return j.dir + ".boot" }
+
+// isFromEarlierBoot reports whether the journal was last loaded in another boot. It is false if that is
+// unknown.
+func (j *journal) isFromEarlierBoot(boot string) bool {
+	last, err := os.ReadFile(j.bootPath())
+	return err == nil && string(last) != boot
+}
+
+// recordBoot stores the boot for isFromEarlierBoot.
+func (j *journal) recordBoot(boot string) error {
+	if last, err := os.ReadFile(j.bootPath()); err == nil && string(last) == boot {
+		return nil
+	}
+	return atomicfile.Write(j.bootPath(), []byte(boot), j.durability(true))
 }
 
 var errNewerVersion = errors.New("it was written by a newer version: use that version")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -30,7 +31,7 @@ func TestJournalRoundTrip(t *testing.T) {
 		if err := j.save(r, sync); err != nil {
 			t.Fatal(err)
 		}
-		got, problems, err := j.load()
+		got, problems, err := j.load(false)
 		if err != nil || len(problems) > 0 || len(got) != 1 {
 			t.Fatal(got, problems, err)
 		}
@@ -47,7 +48,7 @@ func TestJournalRoundTrip(t *testing.T) {
 	if err := errors.Join(j.remove(a.ID), j.remove(a.ID)); err != nil {
 		t.Error(err)
 	}
-	if got, _, _ := j.load(); len(got) != 0 {
+	if got, _, _ := j.load(false); len(got) != 0 {
 		t.Errorf("records after removal = %v, want none", got)
 	}
 }
@@ -72,22 +73,56 @@ func TestCorruptJournalIsRenamed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got, problems, err := j.load()
+	got, problems, err := j.load(false)
 	if err != nil || len(got) != 1 || len(problems) != 4 {
 		t.Fatalf("got %d records, problems %v, %v; want 1 record and 4 problems", len(got), problems, err)
 	}
 	if _, err := os.Stat(j.path(other) + ".bad"); err != nil {
 		t.Error(err)
 	}
-	if got, problems, err := j.load(); err != nil || len(got) != 1 || len(problems) != 0 {
+	if got, problems, err := j.load(false); err != nil || len(got) != 1 || len(problems) != 0 {
 		t.Errorf("second load: %d records, %v, %v; want 1 record and no problems", len(got), problems, err)
 	}
 	newer := bytes.Replace(text, []byte(`"Version":1`), []byte(`"Version":2`), 1)
 	if err := os.WriteFile(j.path(good.Alloc.ID), newer, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := j.load(); err == nil || !strings.Contains(err.Error(), "newer version") {
+	if _, _, err := j.load(false); err == nil || !strings.Contains(err.Error(), "newer version") {
 		t.Errorf("load = %v, want a \"newer version\" error", err)
+	}
+}
+
+func TestCorruptJournalIsAnErrorOnlyWithinItsBoot(t *testing.T) {
+	w := newTestEnv(t)
+	dir := filepath.Join(w.dir, "client", "allocs")
+	for i, step := range []struct {
+		boot          string
+		corrupt       bool
+		errors, files int
+	}{
+		{"first", true, 1, 1}, // an older version did not record its boot
+		{"first", true, 1, 2},
+		{"first", false, 0, 2},
+		{"second", true, 0, 0},
+		{"second", true, 1, 1},
+	} {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if step.corrupt {
+			if err := os.WriteFile(filepath.Join(dir, cluster.ID{byte(i + 1)}.String()+".json"), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var log strings.Builder
+		if _, err := Open(Config{Dir: w.dir + "/client", AllocDir: w.dir + "/alloc", Control: &testAgent{testEnv: w},
+			BootID: step.boot, Logger: slog.New(slog.NewTextHandler(&log, nil))}); err != nil {
+			t.Fatal(err)
+		}
+		files, _ := os.ReadDir(dir)
+		if strings.Count(log.String(), "level=ERROR") != step.errors || len(files) != step.files {
+			t.Errorf("start %d, %+v: the journal has %v, and the log is %q", i, step, files, log.String())
+		}
 	}
 }
 

@@ -219,12 +219,20 @@ func loadNodeID(c Config) (cluster.ID, error) {
 
 // restore creates a runner for each record in the journal.
 func (n *Node) restore() error {
-	records, problems, err := n.journal.load()
+	rebooted := n.journal.isFromEarlierBoot(n.bootID)
+	records, problems, err := n.journal.load(rebooted)
 	if err != nil {
 		return err
 	}
 	for _, problem := range problems {
-		n.log.Error("allocation journal is unusable; stop any remaining tasks of the allocation manually", "err", problem)
+		if rebooted {
+			n.log.Info("removed an allocation's journal that a power loss left incomplete; the allocation starts again if it is still assigned", "why", problem)
+		} else {
+			n.log.Error("allocation journal is unusable; stop any remaining tasks of the allocation manually", "err", problem)
+		}
+	}
+	if err := n.journal.recordBoot(n.bootID); err != nil {
+		n.log.Warn("cannot record the boot ID beside the journal", "err", err)
 	}
 	for _, r := range records {
 		n.addRunner(r.withBootID(n.bootID, now()), true)
