@@ -161,6 +161,9 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 	if err := opts.repairAtStart(ctx); err != nil {
 		return err
 	}
+	if err := dir.RemoveLeftovers(); err != nil {
+		opts.logger.Warn("cannot remove the temporary files of interrupted writes", "err", err)
+	}
 	opts.dnsSockets = nodedns.InheritSockets(client, opts.logger)
 	if err := opts.openDrivers(client); err != nil {
 		return err

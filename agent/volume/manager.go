@@ -130,6 +130,7 @@ func Open(dir string) (m *Manager, problems []error, err error) {
 			continue
 		}
 		m.volumes[id] = r
+		_ = atomicfile.RemoveLeftovers(path)     // of the metadata; the data is in a subdirectory
 		if r.Filling && r.checkUsable() == nil { // if the volume is incomplete, the staging directory may hold the only copy
 			if err := m.removeStaging(r.Volume); err != nil {
 				problems = append(problems, fmt.Errorf("clean up an interrupted restore of volume %q: %w", r.Volume.Name, err))

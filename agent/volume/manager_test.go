@@ -204,6 +204,32 @@ func TestOpenRemovesLeftovers(t *testing.T) {
 	}
 }
 
+func TestOpenRemovesTemporaryMetadataButNoData(t *testing.T) {
+	dir := t.TempDir()
+	m, _, err := Open(dir)
+	if err == nil {
+		_, err = m.Create(volumeRequest(1, "data"))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	data, name := DataPath(dir, volumeRequest(1, "data").ID), "."+metadataFile+"-123"
+	stays := map[string]bool{filepath.Join(data, name): true, filepath.Join(filepath.Dir(data), name): false}
+	for path := range stays {
+		if err := os.WriteFile(path, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, _, err := Open(dir); err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range stays {
+		if _, err := os.Stat(path); (err == nil) != want {
+			t.Errorf("%s: %v; want it to stay: %t", path, err, want)
+		}
+	}
+}
+
 func TestInvalidVolumeRequestsAreRejected(t *testing.T) {
 	m := openManager(t, t.TempDir())
 	for _, row := range []struct {

@@ -154,6 +154,15 @@ func Open(path string) (Dir, error) {
 	return Dir(path), nil
 }
 
+// RemoveLeftovers removes the temporary files of writes that a crash has interrupted. Only the agent may
+// call it, before it writes to the directory.
+func (d Dir) RemoveLeftovers() (err error) {
+	for _, dir := range []string{string(d), d.Identity(), d.Server(), d.Ingress()} {
+		err = errors.Join(err, atomicfile.RemoveLeftovers(dir))
+	}
+	return err
+}
+
 // RepairCommand returns the command line that repairs this directory, with additional flags.
 func (d Dir) RepairCommand(flags string) string {
 	return strings.TrimSpace("cluster node repair -data-dir " + cluster.ShellWord(string(d)) + " -yes " + flags)

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strconv"
+	"strings"
 	"syscall"
 )
 
@@ -76,13 +78,37 @@ type File struct {
 	renamed      bool
 }
 
-// Create starts to replace path, with a hidden temporary file of a unique name beside it.
+// Create starts to replace path, with a hidden temporary file of a unique name beside it. A crash
+// leaves that file behind; see [RemoveLeftovers].
 func Create(path string) (*File, error) {
 	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
 	if err != nil {
 		return nil, err
 	}
 	return &File{File: file, fs: hostFileSystem{}, temp: file.Name(), target: path}, nil
+}
+
+// RemoveLeftovers removes the temporary files that interrupted calls of [Create] and [WriteConcurrent]
+// have left in dir. No such call may be in progress, and dir must not hold users' files, because only
+// the names tell them apart. A missing directory is not an error.
+func RemoveLeftovers(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if os.IsNotExist(err) {
+		return nil
+	}
+	for _, entry := range entries {
+		if entry.Type().IsRegular() && isUniqueTemp(entry.Name()) {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, entry.Name())))
+		}
+	}
+	return err
+}
+
+// isUniqueTemp reports whether Create can have chosen the name.
+func isUniqueTemp(name string) bool {
+	dash := strings.LastIndexByte(name, '-')
+	_, err := strconv.ParseUint(name[dash+1:], 10, 32)
+	return dash > 1 && name[0] == '.' && err == nil
 }
 
 // CreateNamed starts to replace path, with the temporary file temp, which it truncates.

@@ -85,3 +85,24 @@ func TestCommitStaysInRoot(t *testing.T) {
 		t.Errorf("content outside the root = %q, want old", got)
 	}
 }
+
+func TestRemoveLeftoversRemovesOnlyTemporaryFiles(t *testing.T) {
+	dir := t.TempDir()
+	interrupted, err := Create(filepath.Join(dir, "declared-services.json"))
+	must(t, err)
+	must(t, interrupted.Close())
+	want := []string{".-1", ".cache-1", ".env", ".env-old", "42", "backup-1"}
+	must(t, os.Mkdir(filepath.Join(dir, ".cache-1"), 0o700))
+	for _, name := range want {
+		if name != ".cache-1" {
+			must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+		}
+	}
+	must(t, RemoveLeftovers(dir))
+	must(t, RemoveLeftovers(filepath.Join(dir, "missing")))
+	entries, err := os.ReadDir(dir)
+	must(t, err)
+	if !slices.EqualFunc(entries, want, func(e os.DirEntry, name string) bool { return e.Name() == name }) {
+		t.Errorf("the directory has %v, want %q", entries, want)
+	}
+}

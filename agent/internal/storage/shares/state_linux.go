@@ -44,5 +44,5 @@ func writeState(path string, text []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.WriteConcurrent(path, text, atomicfile.NoSync)
+	return atomicfile.Write(path, text, atomicfile.NoSync)
 }
