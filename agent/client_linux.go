@@ -22,6 +22,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/storage/shares"
 	"github.com/cluster/cluster/agent/internal/taskapi"
 	"github.com/cluster/cluster/agent/network"
+	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
@@ -83,6 +84,7 @@ func (a *agent) openClient() error {
 		NodePool: c.Client.NodePool, NodeClass: c.Client.NodeClass, Meta: c.Client.Meta,
 		HTTPAddr: a.advertised.HTTP, TLSEnabled: a.cfg.Remote(), Address: a.advertised.Tasks.String(),
 		Total:          cluster.Capacity{CPU: c.Client.CPUTotalCompute, MemoryMB: c.Client.MemoryTotalMB, DiskMB: c.Client.DiskTotalMB},
+		MemoryLimit:    supervise.MemoryLimit(a.supervisorPID),
 		Reserved:       cluster.Capacity{CPU: reserved.CPU, MemoryMB: reserved.MemoryMB, DiskMB: reserved.DiskMB},
 		ReservedCores:  cluster.ParseCoreList(string(reserved.Cores)),
 		ReservedPorts:  reserved.ReservedPorts,

@@ -187,7 +187,8 @@ type Client struct {
 	Meta map[string]string `hcl:"meta"`
 	// The total CPU capacity of all cores, in MHz.
 	CPUTotalCompute int `hcl:"cpu_total_compute" default:"detected"`
-	// The memory available to tasks, in MB.
+	// The memory available to tasks, in MB. The detected value is the host's memory, or the limit of the
+	// cgroup in which the node was started, if that is lower.
 	MemoryTotalMB int `hcl:"memory_total_mb" default:"detected"`
 	// The disk space available to tasks, in MB.
 	DiskTotalMB int      `hcl:"disk_total_mb" default:"detected"`

@@ -14,6 +14,10 @@ import (
 // supervisor.
 func MissingControllers() []string { return cgroup.Missing(cgroup.HostControllers()) }
 
+// MemoryLimit returns the memory limit of the cgroup in which the supervisor with that PID runs, in bytes,
+// or 0 if it has none. The agent's own cgroup can be another one.
+func MemoryLimit(pid int) int64 { return cgroup.MemoryLimit(pid) }
+
 // defaultCPUPeriod is the period of a CPU limit that is given in percent, in microseconds.
 const defaultCPUPeriod = 100_000
 

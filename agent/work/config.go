@@ -95,6 +95,7 @@ type Config struct {
 	// for published ports; "": the source address of the default route, else 127.0.0.1
 	Address         string
 	Total           cluster.Capacity         // non-zero values override the detected capacity
+	MemoryLimit     int64                    // of the node's cgroup, in bytes; caps the detected memory; 0: none
 	Reserved        cluster.Capacity         // withheld from the scheduler
 	ReservedCores   []int                    // cores that no task is pinned to
 	ReservedPorts   string                   // ports withheld from the scheduler, such as "22,80-90"

@@ -13,7 +13,7 @@ func (c Config) fingerprintConfig() fingerprint.Config {
 	return fingerprint.Config{
 		Name: c.Name, Datacenter: c.Datacenter, NodePool: c.NodePool, NodeClass: c.NodeClass,
 		Meta: c.Meta, Attributes: c.Attributes, HTTPAddr: c.HTTPAddr, TLSEnabled: c.TLSEnabled, AllocDir: c.AllocDir,
-		Total: c.Total, Reserved: c.Reserved, ReservedCores: c.ReservedCores,
+		Total: c.Total, MemoryLimit: c.MemoryLimit, Reserved: c.Reserved, ReservedCores: c.ReservedCores,
 		Address: c.Address, ReservedPorts: c.ReservedPorts, MinDynamicPort: c.MinDynamicPort, MaxDynamicPort: c.MaxDynamicPort,
 		HostNetworks: c.HostNetworks, Routes: c.Routes, Interfaces: c.interfaces, BridgeNetworks: c.Networks != nil,
 		Volumes: c.Volumes, DynamicVolumes: c.VolumeDir != "",

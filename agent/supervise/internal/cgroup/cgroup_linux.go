@@ -53,6 +53,11 @@ type cgroupMount struct {
 	options     []string // superblock options, which include the controllers
 }
 
+// dirOf returns the directory of a cgroup, given its path in /proc/PID/cgroup.
+func (m cgroupMount) dirOf(path string) string {
+	return filepath.Join(m.point, strings.TrimPrefix(path, strings.TrimSuffix(m.root, "/")))
+}
+
 // AgentName is the name of the agent's cgroup, a sibling of the tasks' cgroups. No task can have
 // this name.
 const AgentName = "agent"
@@ -96,7 +101,7 @@ func openCgroups(proc, name string, inside bool, create int) (*Manager, string) 
 		}
 		h := v1Hierarchy{controllers: m.options}
 		if path, ok := ownPath(own, m.options); ok {
-			h.home = filepath.Join(m.point, strings.TrimPrefix(path, strings.TrimSuffix(m.root, "/")))
+			h.home = m.dirOf(path)
 		}
 		if _, err := os.Stat(h.home); err != nil {
 			h.home = m.point
@@ -171,7 +176,7 @@ const leafName = "supervisor"
 // If tasks are at the root, outside the unit, the agent stays in the supervisor's cgroup, because
 // systemd identifies a unit by its cgroup.
 func (m *Manager) openUnified(mnt cgroupMount, own, name string) error {
-	home := filepath.Join(mnt.point, strings.TrimPrefix(own, strings.TrimSuffix(mnt.root, "/")))
+	home := mnt.dirOf(own)
 	inLeaf := filepath.Base(home) == leafName
 	if inLeaf {
 		home = filepath.Dir(home)

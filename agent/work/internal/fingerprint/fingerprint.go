@@ -40,6 +40,7 @@ type Config struct {
 
 	Total, Reserved cluster.Capacity
 	ReservedCores   []int
+	MemoryLimit     int64
 
 	Address                        string
 	ReservedPorts                  string
@@ -199,9 +200,10 @@ func sequentialCores() []int {
 func fingerprintMemory(c Config, set func(key, value string)) int {
 	total := c.Total.MemoryMB
 	if found, err := mem.VirtualMemory(); err == nil {
-		set("memory.totalbytes", strconv.FormatUint(found.Total, 10))
+		usable := min(found.Total, cmp.Or(uint64(c.MemoryLimit), found.Total))
+		set("memory.totalbytes", strconv.FormatUint(usable, 10))
 		if total == 0 {
-			total = int(found.Total >> 20)
+			total = int(usable >> 20)
 		}
 	}
 	return total

@@ -29,3 +29,16 @@ func TestReservedCores(t *testing.T) {
 		}
 	}
 }
+
+func TestCgroupLimitCapsTheDetectedMemory(t *testing.T) {
+	ignore := func(string, string) {}
+	host := fingerprintMemory(Config{}, ignore)
+	for _, c := range []struct {
+		limit            int64
+		configured, want int
+	}{{16 << 20, 0, 16}, {1 << 60, 0, host}, {16 << 20, 100, 100}} {
+		if got := fingerprintMemory(Config{MemoryLimit: c.limit, Total: cluster.Capacity{MemoryMB: c.configured}}, ignore); got != c.want {
+			t.Errorf("%+v: the node offers %d MB", c, got)
+		}
+	}
+}
