@@ -358,3 +358,23 @@ func FuzzValuesStayVerbatim(f *testing.F) {
 		}
 	})
 }
+
+func TestRouteWithoutPortPrefersHTTP(t *testing.T) {
+	const host, tcp = "x-cluster: {host: a.org}", `labels: {traefik.enable: "true", traefik.tcp.routers.a.rule: "HostSNI(\x60*\x60)"}`
+	for _, c := range []struct {
+		keys, image string
+		want        []string
+	}{
+		{host, "22/tcp 3000/tcp", []string{`port = "3000"`, "warning ", "leads to port 3000, but the service also exposes 22:"}},
+		{host + `, ports: ["2200:22"]`, "22/tcp 3000/tcp", []string{`port = "3000"`, "warning "}},
+		{host + ", expose: [8000]", "80/tcp", []string{`port = "8000"`}},
+		{host, "53/udp 80/tcp 443/tcp", []string{`port = "80"`}},
+		{host, "2222/tcp", []string{`port = "2222"`, "warning ", "not usually HTTP"}},
+		{host, "", []string{`port = "80"`, "warning ", "exposes no port"}},
+		{tcp, "5432/tcp 8008/tcp", []string{`port = "5432"`, "warning ", "also exposes 8008"}},
+	} {
+		in := newInput(t, `services: {s: {image: app, `+c.keys+`}}`)
+		in.Record.Images = map[string]Image{"app": {Reference: "app", Ports: strings.Fields(c.image)}}
+		expect(t, describe(t, Translate(in)), c.want...)
+	}
+}

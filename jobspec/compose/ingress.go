@@ -3,6 +3,7 @@
 package compose
 
 import (
+	"cmp"
 	"maps"
 	"path"
 	"regexp"
@@ -95,14 +96,29 @@ func (b *jobBuilder) routes(s types.ServiceConfig) (tags []string, ports []int) 
 		return tags, ports
 	}
 	_, resolved := b.Record.Images[ImageName(b.Project.Name, s)]
-	port := b.lowestPort(s)
-	if port == 0 {
-		port = 80
-		if resolved || b.Offline {
-			b.warn(at, "the route leads to port 80, because the service exposes no port: set expose, or port in %s", extensionKey)
-		}
+	isHTTP := !slices.ContainsFunc(tags, isTCPTag)
+	port, exposed := b.guessPort(s, isHTTP)
+	others := slices.DeleteFunc(exposed, func(other int) bool { return other == port || other == 443 && port == 80 })
+	switch {
+	case !resolved && !b.Offline:
+	case port == 0:
+		b.warn(at, "the route leads to port 80, because the service exposes no port: set expose, or port in %s", extensionKey)
+	case len(others) > 0:
+		b.warn(at, "the route leads to port %d, but the service also exposes %s: to choose, set port in %s", port, joinPorts(others), extensionKey)
+	case isHTTP && slices.Contains(nonHTTPPorts, port):
+		b.warn(at, "the route leads to port %d, which is not usually HTTP: to confirm or change that, set port in %s", port, extensionKey)
 	}
-	return tags, []int{port}
+	return tags, []int{cmp.Or(port, 80)}
+}
+
+func isTCPTag(tag string) bool { return strings.HasPrefix(strings.ToLower(tag), "traefik.tcp.") }
+
+func joinPorts(ports []int) string {
+	names := make([]string, len(ports))
+	for i, port := range ports {
+		names[i] = strconv.Itoa(port)
+	}
+	return strings.Join(names, ", ")
 }
 
 var hostInTag = regexp.MustCompile("^ingress\\.host=(.*)|\\bHost\\(\\s*[`\"]([^`\"]+)")
@@ -117,23 +133,32 @@ func routeHosts(tags []string) (hosts []string) {
 	return slices.Compact(slices.Sorted(slices.Values(hosts)))
 }
 
-// lowestPort returns the lowest TCP port that the service exposes, or else its image. Traefik also
-// chooses the lowest. It returns 0 if there is none.
-func (b *jobBuilder) lowestPort(s types.ServiceConfig) int {
-	exposed := slices.Clone([]string(s.Expose))
+// nonHTTPPorts are the well-known ports of other protocols: FTP, SSH, Telnet, mail, DNS, LDAP, SMB, message
+// brokers and databases.
+var nonHTTPPorts = []int{21, 22, 23, 25, 53, 110, 139, 143, 389, 445, 465, 587, 636, 993, 995, 1025,
+	1433, 1883, 2222, 3306, 5432, 5672, 6379, 11211, 27017}
+
+// guessPort returns the lowest TCP port that the service exposes, or else its image, as Traefik does. For
+// an HTTP route, it prefers any other to nonHTTPPorts. port is 0 if there is none. exposed has all that it
+// considered.
+func (b *jobBuilder) guessPort(s types.ServiceConfig, isHTTP bool) (port int, exposed []int) {
+	own := slices.Clone([]string(s.Expose))
 	for _, p := range s.Ports {
-		exposed = append(exposed, strconv.Itoa(int(p.Target))+"/"+p.Protocol)
+		own = append(own, strconv.Itoa(int(p.Target))+"/"+p.Protocol)
 	}
-	if len(exposed) == 0 {
-		exposed = b.Record.Images[ImageName(b.Project.Name, s)].Ports
-	}
-	lowest := 0
-	for _, text := range exposed {
-		numbers, protocol, _ := strings.Cut(text, "/")
-		first, _, _ := strings.Cut(numbers, "-")
-		if port := parsePort(first); port != 0 && protocol != "udp" && (lowest == 0 || port < lowest) {
-			lowest = port
+	for _, list := range [][]string{own, b.Record.Images[ImageName(b.Project.Name, s)].Ports} {
+		for _, text := range list {
+			numbers, protocol, _ := strings.Cut(text, "/")
+			first, _, _ := strings.Cut(numbers, "-")
+			if port := parsePort(first); port != 0 && protocol != "udp" {
+				exposed = append(exposed, port)
+			}
+		}
+		slices.Sort(exposed)
+		exposed = slices.Compact(exposed)
+		if i := slices.IndexFunc(exposed, func(port int) bool { return !isHTTP || !slices.Contains(nonHTTPPorts, port) }); i >= 0 {
+			return exposed[i], exposed
 		}
 	}
-	return lowest
+	return cmp.Or(exposed...), exposed
 }
