@@ -23,6 +23,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/apiserver"
 	"github.com/cluster/cluster/agent/internal/auditlog"
+	"github.com/cluster/cluster/agent/internal/backendcheck"
 	"github.com/cluster/cluster/agent/internal/builder"
 	"github.com/cluster/cluster/agent/internal/clonecheck"
 	"github.com/cluster/cluster/agent/internal/datadir"
@@ -344,6 +345,10 @@ func (a *agent) runComponents(ctx context.Context) error {
 		if a.standby.Enabled() && a.client != nil {
 			checks = append(checks, a.standby.Faults)
 			group.Go(func() error { a.standby.Run(serverCtx, a.client); return nil })
+		}
+		if a.client != nil { // last, because its faults can be many
+			checks = append(checks, backendcheck.New(backendcheck.Config{Self: a.id, Catalog: a.directory.Catalog,
+				Networks: a.client.AllocNetworks, Listeners: backendcheck.Listeners, Dial: backendcheck.Dial}).Faults)
 		}
 		group.Go(func() error { a.hostChecks.Run(serverCtx, checks, a.recordChanged); return nil })
 	}

@@ -42,7 +42,7 @@ func (a *agent) serverClocks(ctx context.Context, servers []cluster.ID) (clocks 
 // currentFaults returns the node's faults. Critical ones come first, because a record holds only a few.
 func (a *agent) currentFaults() []cluster.NodeFault {
 	var critical, others []cluster.NodeFault
-	for _, fault := range slices.Concat(a.faults.Faults(), a.hostChecks.Faults(), a.networks.Faults()) {
+	for _, fault := range slices.Concat(a.faults.Faults(), a.networks.Faults(), a.hostChecks.Faults()) {
 		if fault.Critical {
 			critical = append(critical, fault)
 		} else {

@@ -12,6 +12,8 @@ type NodeFault struct {
 	Text     string        `json:"t,omitzero"`
 	Peer     ID            `json:"p,omitzero"` // the node that cannot be reached
 	Command  string        `json:"x,omitzero"` // fixes the fault when run on the host
+	Alloc    ID            `json:"a,omitzero"` // of a FaultBackend
+	Port     uint16        `json:"o,omitzero"` // on which Alloc refuses connections, in its own network
 }
 
 // NodeFaultKind is the kind of a NodeFault. Readers ignore kinds that they do not know.
@@ -27,6 +29,7 @@ const (
 	FaultNodePort      NodeFaultKind = "node-port" // the node does not accept some node ports
 	FaultStandbyImage  NodeFaultKind = "standby-image"
 	FaultClockBehind   NodeFaultKind = "clock-behind" // the clock is behind the node's last known time
+	FaultBackend       NodeFaultKind = "backend"      // of an ingress route; Text says where Alloc listens, if known
 )
 
 // The kinds of faults that `cluster doctor` and `cluster ingress status` also find.

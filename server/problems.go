@@ -44,6 +44,11 @@ func (s *Server) Problems() []api.Problem {
 	return slices.Clone(c.list)
 }
 
+// RefusedRoutes returns those of Problems that have the code route-refused, without computing the others.
+func (s *Server) RefusedRoutes() []api.Problem {
+	return problems.RefusedRoutes(s.Snapshot(), s.nodes.membersByID())
+}
+
 func (s *Server) problemInput() problems.Input {
 	in := problems.Input{Now: time.Now(), Snapshot: s.Snapshot(), Leaderless: s.Leadership().ID.IsZero(), Members: s.nodes.membersByID()}
 	if err := s.RejoinError(); err != nil { // its own Raft instance hears from no leader

@@ -30,6 +30,7 @@ const (
 	ProblemNodeUnreachable     ProblemCode = "node-unreachable"
 	ProblemIngressUnavailable  ProblemCode = "ingress-unavailable"
 	ProblemRouteOverlap        ProblemCode = "route-overlap"
+	ProblemRouteRefused        ProblemCode = "route-refused"
 	ProblemRoutesUnreadable    ProblemCode = "routes-unreadable"
 	ProblemNodePort            ProblemCode = "node-port-unavailable"
 	ProblemStandbyImage        ProblemCode = "standby-image-missing"

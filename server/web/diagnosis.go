@@ -24,8 +24,24 @@ func (h *apiHandler) readJobDiagnosis(r *request, sn *state.Snapshot) (readResul
 			addStorage(r, sn, e)
 			e.Preemptor = func(id cluster.ID) *cluster.Allocation { return readableAlloc(r, sn, id) }
 		}).Diagnose()
+		d.Notes = append(d.Notes, h.refusedRouteNotes(j)...)
 		return h.flagOutdated(h.flagBlockedRestart(r, sn, j, d))
 	}, keys...)
+}
+
+// refusedRouteNotes says why a job serves no visitors although its allocations are healthy.
+func (h *apiHandler) refusedRouteNotes(j *cluster.Job) (notes []string) {
+	source, ok := h.Core.(interface{ RefusedRoutes() []api.Problem })
+	if !ok {
+		return nil
+	}
+	for _, p := range source.RefusedRoutes() {
+		if p.Namespace == j.Namespace && p.JobID == j.ID {
+			notes = append(notes, p.Title+"; "+p.Detail)
+		}
+	}
+	slices.Sort(notes)
+	return notes
 }
 
 // addStorage adds the volumes and pushed images that the caller may read.

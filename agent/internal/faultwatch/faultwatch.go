@@ -23,8 +23,8 @@ const (
 	confirmRuns = 3
 )
 
-// A Check returns the current faults, at most one for each kind, peer and volume, without their Since.
-// It gets its previous result, and is not called concurrently with itself.
+// A Check returns the current faults, at most one for each kind, peer, volume and allocation, without their
+// Since. It gets its previous result, and is not called concurrently with itself.
 type Check func(ctx context.Context, previous []cluster.NodeFault) []cluster.NodeFault
 
 // Watcher holds the confirmed faults. The zero value has none. It is safe for concurrent use.
@@ -72,8 +72,8 @@ func (w *Watcher) set(check int, faults []cluster.NodeFault) (changed bool) {
 }
 
 type faultKey struct {
-	kind         cluster.NodeFaultKind
-	peer, volume cluster.ID
+	kind                cluster.NodeFaultKind
+	peer, volume, alloc cluster.ID
 }
 
 // history has the faults that a check found in its last run.
@@ -88,7 +88,7 @@ type faultStreak struct {
 func (h history) update(found []cluster.NodeFault, now time.Time) (next history, confirmed []cluster.NodeFault) {
 	next = history{}
 	for _, fault := range found {
-		key := faultKey{fault.Kind, fault.Peer, fault.Volume}
+		key := faultKey{fault.Kind, fault.Peer, fault.Volume, fault.Alloc}
 		streak, known := h[key]
 		if !known {
 			streak.since = now

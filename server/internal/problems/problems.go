@@ -53,6 +53,7 @@ func Find(in Input) []api.Problem {
 	f.findJobProblems()
 	f.findProjectProblems()
 	f.findRouteOverlaps()
+	f.findRefusedRoutes()
 	f.findCertificateProblems()
 	f.findFailingChannels()
 	return sortByCause(f.found)
