@@ -331,6 +331,7 @@ type eventSummary struct {
 	failures           int        // unrequested exits and failed starts among the retained events
 	first              int64      // time of the first
 	failure            *TaskEvent // the last failure
+	restarted          int64      // when the task started again after it, or else its time
 	checks             bool       // that failure was a restart by check_restart or a probe
 	notice             *TaskEvent // the slow operation in progress
 	healthcheckFailing *TaskEvent // when the image's HEALTHCHECK started to fail, while the task keeps running
@@ -345,7 +346,7 @@ func (t *TaskState) summarizeEvents() (d eventSummary) {
 	requested := false
 	fail := func(e *TaskEvent) {
 		d.failures++
-		d.failure, d.notice, d.checks = e, nil, false
+		d.failure, d.restarted, d.notice, d.checks = e, e.Time, nil, false
 		if d.first == 0 {
 			d.first = e.Time
 		}
@@ -355,6 +356,9 @@ func (t *TaskState) summarizeEvents() (d eventSummary) {
 		switch e.Type {
 		case EventStarted:
 			requested, d.notice, d.healthcheckFailing, d.oomKill = false, nil, nil, nil
+			if d.failure != nil && d.restarted == d.failure.Time {
+				d.restarted = e.Time
+			}
 		case EventRestartSignaled:
 			if e.cause() == CauseCheckFailing {
 				fail(e)
@@ -389,7 +393,8 @@ func (t *TaskState) summarizeEvents() (d eventSummary) {
 func (t *TaskState) cause(now time.Time) *Cause {
 	d := t.summarizeEvents()
 	c := &Cause{Task: t.Name, Since: d.first}
-	recent := d.failure != nil && now.UnixNano()-d.failure.Time < int64(recentFailureWindow)
+	// The restart delay does not count: it can take most of the window, and shows no recovery.
+	recent := d.failure != nil && now.UnixNano()-d.restarted < int64(recentFailureWindow)
 	switch {
 	case t.State == TaskDead && !t.Failed:
 		return nil
@@ -413,7 +418,7 @@ func (t *TaskState) cause(now time.Time) *Cause {
 	}
 	t.explainFailure(c, &d)
 	if t.State == TaskRunning {
-		c.Details = append(c.Details, fmt.Sprintf("it is running again; its failures are reported until %.0f minutes after the last one",
+		c.Details = append(c.Details, fmt.Sprintf("it is running again; its failures are reported until it has run for %.0f minutes",
 			recentFailureWindow.Minutes()))
 	}
 	if (c.Code == CauseCrashLoop || c.Code == CauseOutOfMemory) && t.crashedSinceStart(&d) {

@@ -17,6 +17,7 @@ const AttributeJobFeatures = "cluster.job_features"
 var featureLevels = []func(*TaskGroup) string{
 	(*TaskGroup).level1Feature, // 0.3.0
 	(*TaskGroup).level2Feature, // 0.4.0
+	(*TaskGroup).level3Feature, // unreleased
 }
 
 // NewestFeatureLevel returns the highest feature level that this version supports.
@@ -62,6 +63,25 @@ func (j *Job) GatedFeature() string {
 func (g *TaskGroup) GatedFeature() string {
 	_, setting := g.FeatureLevel()
 	return setting
+}
+
+func (g *TaskGroup) level3Feature() string {
+	for i := range g.Tasks {
+		if name := g.Tasks[i].RestartPolicy.level3Feature(); name != "" {
+			return name
+		}
+	}
+	return g.RestartPolicy.level3Feature()
+}
+
+func (r *RestartPolicy) level3Feature() string {
+	switch {
+	case r.MaxDelay != 0:
+		return "max_delay in a restart block"
+	case r.ResetAfter != 0:
+		return "reset_after"
+	}
+	return ""
 }
 
 func (g *TaskGroup) level2Feature() string {

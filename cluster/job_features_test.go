@@ -10,6 +10,7 @@ func TestGatedFeatureNamesEachNewSetting(t *testing.T) {
 		{group: `"Networks": [{"DynamicPorts": [{"Label": "a", "Protocol": "udp"}]}],`, want: "a port's protocol"},
 		{group: `"Update": {"StopFirst": true},`, want: "stop_first"},
 		{task: `"RestartPolicy": {"OnlyOnFailure": true},`, want: "only_on_failure"},
+		{task: `"RestartPolicy": {"MaxDelay": 60000000000},`, want: "max_delay in a restart block"},
 		{task: `"VolumeMounts": [{"Volume": "v", "Subpath": "a"}],`, want: "subpath"},
 		{task: `"VolumeMounts": [{"Volume": "v", "Populate": true}],`, want: "populate"},
 		{task: `"Artifacts": [{"GetterSource": "image://files:1"}],`, want: "image:// artifacts"},

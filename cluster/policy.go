@@ -19,6 +19,11 @@ type RestartPolicy struct {
 	Interval time.Duration `hcl:"interval"`
 	// Delay is the wait before a restart, plus up to 25% random jitter.
 	Delay time.Duration `hcl:"delay"`
+	// MaxDelay turns on exponential backoff: the delay doubles with each restart, up to this limit. A
+	// requested restart, or a new version of the job, ends the wait and resets the delay.
+	MaxDelay time.Duration `hcl:"max_delay" json:",omitzero"`
+	// ResetAfter is how long the task must run to reset its backoff. Defaults to twice max_delay.
+	ResetAfter time.Duration `hcl:"reset_after" json:",omitzero"`
 	// Mode specifies what happens when the attempts are exhausted: fail marks the allocation as
 	// failed so that it is rescheduled, and delay resumes restarts after the interval.
 	Mode string `hcl:"mode" enum:"fail delay"`

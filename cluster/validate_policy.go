@@ -30,6 +30,12 @@ func (v *validator) restart(at Path, r *RestartPolicy, whole bool) {
 	v.warn(r.Attempts < 0, at.Field("attempts"), "attempts = %d is treated as 0: the task is never restarted", r.Attempts)
 	v.check(r.Interval >= minRestartInterval, at.Field("interval"), "Interval can not be less than %s (got %s)", minRestartInterval, r.Interval)
 	v.check(r.Delay >= 0, at.Field("delay"), "Delay can not be negative (got %s)", r.Delay)
+	if r.MaxDelay != 0 {
+		v.check(r.Delay > 0, at.Field("delay"), "max_delay needs a delay to double: set delay to more than 0")
+		v.check(r.MaxDelay >= r.Delay, at.Field("max_delay"), "max_delay cannot be less than the delay of %s (got %s)", r.Delay, r.MaxDelay)
+	}
+	v.check(r.ResetAfter >= 0, at.Field("reset_after"), "reset_after cannot be negative (got %s)", r.ResetAfter)
+	v.warn(r.ResetAfter > 0 && r.MaxDelay == 0, at.Field("reset_after"), "reset_after has no effect without max_delay")
 	if whole && r.Attempts > 0 && r.Delay > 0 && r.Interval > 0 {
 		fits := int64(r.Attempts) <= int64(r.Interval/r.Delay)
 		v.check(fits, at, "Tasks can't restart %d times in an interval of %s with a delay of %s; make the interval longer or the delay shorter", r.Attempts, r.Interval, r.Delay)

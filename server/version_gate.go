@@ -83,7 +83,7 @@ func AdmissionRefusal(sn *state.Snapshot, m cluster.Member) string {
 		return reason
 	}
 	// Such a server would stop at the first entry that it cannot decode, perhaps as a voter.
-	if m.Server && m.Version != "" && m.Commands < int(state.KindTypedFields) && sn.HasTypedFormat() {
+	if m.Server && m.Version != "" && m.Commands < state.NewestKind && m.Commands < int(sn.ReadNeeds()) {
 		return fmt.Sprintf("runs version %s, which cannot read this cluster's state: the server is admitted once it is upgraded", m.Version)
 	}
 	return ""

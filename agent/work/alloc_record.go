@@ -75,6 +75,8 @@ type taskRecord struct {
 	Since    int64         // when this attempt started running; 0 if it is not running
 	Shutdown taskShutdown  `json:"Ending"` // progress of a requested stop
 	Window   restartWindow // of the restart policy
+	// Backoff is the last restart delay without jitter, or 0 if the next one is not doubled.
+	Backoff time.Duration `json:",omitempty"`
 	// Ran means that the task may have run: a start was decided that was not PrepareOnly.
 	Ran bool `json:",omitempty"`
 	// Paused means that the task is outside its schedule.
@@ -243,8 +245,15 @@ func (r allocRecord) clientStatus() cluster.ClientStatus {
 }
 
 // withAlloc applies an update from the servers. An in-place update for another deployment restarts
-// the health watch.
+// the health watch, and one to another job version ends the tasks' backoff.
 func (r allocRecord) withAlloc(a *cluster.Allocation, standby bool, now int64) allocRecord {
+	if a.Job.Version != r.Alloc.Job.Version {
+		r = r.editTasks(func(_ int, t *taskRecord) {
+			if t.Backoff > 0 {
+				t.endRestartDelay(now)
+			}
+		})
+	}
 	if a.DeploymentID != r.Alloc.DeploymentID {
 		r.Health, r.HealthTime, r.GoodSince, r.Watched = cluster.HealthUnknown, 0, 0, now
 	}
@@ -361,6 +370,7 @@ func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord
 	ended = max(ended, min(r.Tasks[i].Since, at.Now))
 	stopping := r.lifecycle().stopReason(r.spec(i), at.desiredState) != reasonNone
 	return r.editTask(i, func(t *taskRecord) {
+		ran := time.Duration(ended - cmp.Or(t.Since, ended))
 		t.endAttempt()
 		reason, cause, counts := t.Shutdown.Why, t.Shutdown.Cause, t.Shutdown.Counts
 		if reason != reasonNone && t.Shutdown.KillAt == 0 && t.Shutdown.SignalAt <= at.Now { // it exited before the signal was recorded
@@ -374,14 +384,15 @@ func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord
 			t.addEvent(at.Now, cluster.EventKilled, nil)
 			t.markDead(ended, reason == reasonFailure && !stopping)
 		case reason == reasonRestart && counts:
-			r.applyRestartPolicy(i, t, attemptOutcome{}, at)
+			r.applyRestartPolicy(i, t, attemptOutcome{Ran: ran}, at)
 		case reason == reasonRestart:
+			t.Backoff = 0
 			t.scheduleRestart(at.Now, 0, cmp.Or(cause, "User requested a restart"))
 		case exit.Interrupted && !r.Alloc.Job.IsBatch() && r.spec(i).IsLongRunning(): // as after a reboot
-			t.State, t.Due = cluster.TaskPending, at.Now
+			t.State, t.Due, t.Backoff = cluster.TaskPending, at.Now, 0
 			t.addEvent(at.Now, cluster.EventRestarting, &cluster.EventDetails{Message: "The host stopped the task"})
 		default:
-			r.applyRestartPolicy(i, t, attemptOutcome{Success: exit.Successful()}, at)
+			r.applyRestartPolicy(i, t, attemptOutcome{Success: exit.Successful(), Ran: ran}, at)
 		}
 	})
 }
@@ -391,7 +402,8 @@ func (r allocRecord) applyRestartPolicy(i int, t *taskRecord, o attemptOutcome, 
 	if spec := r.spec(i); spec.Lifecycle != nil {
 		o.Batch = !spec.IsLongRunning()
 	}
-	v := decideRestart(r.spec(i).RestartPolicy, t.Window, o, at.Now, at.Jitter)
+	t.Backoff = nextBackoff(r.spec(i).RestartPolicy, t.Backoff, o.Ran)
+	v := decideRestart(r.spec(i).RestartPolicy, t.Window, o, t.Backoff, at.Now, at.Jitter)
 	t.Window = v.Window
 	switch v.Action {
 	case restartAgain:
@@ -411,6 +423,9 @@ func (t *taskRecord) scheduleRestart(now int64, delay time.Duration, reason stri
 	t.LastRestart = now
 	t.addEvent(now, cluster.EventRestarting, &cluster.EventDetails{Message: reason, StartDelay: delay})
 }
+
+// endRestartDelay makes a waiting task start now, and resets its backoff.
+func (t *taskRecord) endRestartDelay(now int64) { t.Due, t.Backoff = min(t.Due, now), 0 }
 
 func (t *taskRecord) markDead(now int64, failed bool) {
 	t.State, t.Failed, t.FinishedAt, t.Since = cluster.TaskDead, failed, now, 0
@@ -525,7 +540,7 @@ func (r allocRecord) withUserRestart(i int, dead bool, now int64) allocRecord {
 	case t.isServing():
 		return r.withShutdown(i, reasonRestart, now+int64(r.shutdownDelay(i, reasonRestart)), now)
 	case t.State == cluster.TaskPending:
-		return r.editTask(i, func(t *taskRecord) { t.Due = min(t.Due, now) })
+		return r.editTask(i, func(t *taskRecord) { t.endRestartDelay(now) })
 	case t.State == cluster.TaskDead && dead && !t.Failed && !c.failed && !c.leaderDead && !c.workDone && r.spec(i).Hook() != cluster.HookPoststop:
 		return r.editTask(i, func(t *taskRecord) {
 			t.FinishedAt = 0
@@ -607,7 +622,7 @@ func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 			t.markDead(now, reason == reasonFailure)
 			return
 		}
-		t.State, t.Due = cluster.TaskPending, now
+		t.State, t.Due, t.Backoff = cluster.TaskPending, now, 0
 		t.addEvent(now, cluster.EventRestarting, &cluster.EventDetails{Message: "The host rebooted"})
 	})
 	return r.withMemoryRefilled(now)

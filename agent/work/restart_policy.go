@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // restartWindow is a task's current interval of its restart policy.
@@ -17,9 +18,10 @@ type restartWindow struct {
 
 // attemptOutcome is the result of an attempt to run a task.
 type attemptOutcome struct {
-	Success       bool // it exited successfully
-	Unrecoverable bool // it could not start, and a retry would not help
-	Batch         bool // success means that the task is complete
+	Success       bool          // it exited successfully
+	Unrecoverable bool          // it could not start, and a retry would not help
+	Batch         bool          // success means that the task is complete
+	Ran           time.Duration // 0 if it could not start
 }
 
 // restartDecision is the result of applying a restart policy.
@@ -39,9 +41,21 @@ const (
 	restartFail
 )
 
+// nextBackoff returns the delay after an attempt that ran for the given time, without jitter. last is the
+// previous result, or 0. It returns 0 if the policy has no backoff.
+func nextBackoff(p cluster.RestartPolicy, last, ran time.Duration) time.Duration {
+	switch {
+	case p.MaxDelay == 0:
+		return 0
+	case p.ResetAfter > 0 && ran >= p.ResetAfter, p.ResetAfter == 0 && ran/2 >= p.MaxDelay:
+		return p.Delay
+	}
+	return timeutil.Backoff{Min: p.Delay, Max: p.MaxDelay}.Next(last)
+}
+
 // decideRestart applies the restart policy to the outcome of an attempt. jitter, in 0..1, lengthens
-// the delay by up to 25%.
-func decideRestart(p cluster.RestartPolicy, w restartWindow, o attemptOutcome, now int64, jitter float64) restartDecision {
+// the delay by up to 25%, but not beyond max_delay. backoff is the result of nextBackoff.
+func decideRestart(p cluster.RestartPolicy, w restartWindow, o attemptOutcome, backoff time.Duration, now int64, jitter float64) restartDecision {
 	if o.Success && o.Batch {
 		return restartDecision{Action: restartNone, Window: w}
 	}
@@ -56,12 +70,19 @@ func decideRestart(p cluster.RestartPolicy, w restartWindow, o attemptOutcome, n
 	}
 	w.Count++
 	delay := p.Delay + time.Duration(jitter*float64(p.Delay)/4)
+	reason := "Restart within policy"
+	if backoff > 0 {
+		delay = backoff + min(time.Duration(jitter*float64(backoff)/4), p.MaxDelay-backoff)
+	}
+	if backoff > p.Delay {
+		reason = "Backing off after repeated exits"
+	}
 	if w.Count <= p.Attempts {
-		return restartDecision{Action: restartAgain, Delay: delay, Window: w, Reason: "Restart within policy"}
+		return restartDecision{Action: restartAgain, Delay: delay, Window: w, Reason: reason}
 	}
 	if p.Mode == cluster.RestartModeDelay {
 		remainder := time.Duration(w.Start + int64(p.Interval) - now)
-		return restartDecision{Action: restartAgain, Delay: remainder, Window: w,
+		return restartDecision{Action: restartAgain, Delay: max(remainder, backoff), Window: w,
 			Reason: fmt.Sprintf("Exited %d times within %s; waiting for the interval to end", w.Count, p.Interval)}
 	}
 	return restartDecision{Action: restartFail, Window: w,

@@ -40,7 +40,7 @@ func TestDecideRestart(t *testing.T) {
 		{"no restarts, a service that succeeds", never, restartWindow{100, 0}, attemptOutcome{Success: true}, 200, 0, restartDecision{Action: restartFail, Window: restartWindow{100, 0}}},
 		{"no restarts, a batch task that succeeds", never, restartWindow{100, 0}, attemptOutcome{Success: true, Batch: true}, 200, 0, restartDecision{Action: restartNone, Window: restartWindow{100, 0}}},
 	} {
-		got := decideRestart(c.policy, c.window, c.o, c.now, c.jitter)
+		got := decideRestart(c.policy, c.window, c.o, 0, c.now, c.jitter)
 		if (got.Reason == "") != (got.Action == restartNone) {
 			t.Errorf("%s: reason %q, want a reason unless the action is restartNone", c.name, got.Reason)
 		}

@@ -35,8 +35,9 @@ func (c *Client) checkGatedFeature(ctx context.Context, job *cluster.Job) error 
 		return nil
 	}
 	unsupported := cluster.NeedsUpgrade("job %q uses %s, which a server of this cluster does not support: upgrade all servers first", job.ID, feature)
-	if level > 1 { // a 0.3.0 leader checks only the settings that it knows
-		if _, _, err := c.JobFeatures(ctx, Query{Namespace: job.Namespace}); cluster.CodeOf(err) == cluster.CodeNotFound {
+	if level > 1 { // an older leader checks only the settings that it knows
+		features, _, err := c.JobFeatures(ctx, Query{Namespace: job.Namespace})
+		if cluster.CodeOf(err) == cluster.CodeNotFound || err == nil && level > 2 && features.ServerLevel < level {
 			return unsupported
 		}
 	}

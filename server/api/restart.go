@@ -47,11 +47,15 @@ func (r *Restart) TasksOf(a AllocListStub) []string {
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(a.TaskStates)) {
 		wanted := len(r.Tasks) == 0 || slices.Contains(r.Tasks, name)
-		if wanted && (r.All || a.TaskStates[name].State == cluster.TaskRunning) {
+		if wanted && (r.All || isRunningOrRestarting(a.TaskStates[name])) {
 			names = append(names, name)
 		}
 	}
 	return names
+}
+
+func isRunningOrRestarting(t cluster.TaskStateView) bool {
+	return t.State == cluster.TaskRunning || t.State == cluster.TaskPending && t.Restarts > 0
 }
 
 // Restart restarts an allocation, and returns when it or its replacement is running.

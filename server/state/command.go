@@ -78,7 +78,7 @@ const (
 	// the ingress, and obeys the handovers of host names, which are a meta value.
 	KindDeclaredRoutes
 	// KindFields05 is never written. A server that announces it knows the stored fields and the settings
-	// that release 0.5.0 added.
+	// that release 0.5.0 added, job feature level 3, and version 4 of the commands that store such a job.
 	KindFields05
 	kindEnd // not a kind; add new kinds above
 )

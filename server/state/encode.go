@@ -23,7 +23,7 @@ var kinds = [...]struct {
 	version byte
 	make    func() Command
 }{
-	KindRegisterJob:       {"RegisterJob", 3, func() Command { return new(RegisterJob) }},
+	KindRegisterJob:       {"RegisterJob", 4, func() Command { return new(RegisterJob) }},
 	KindDeregisterJob:     {"DeregisterJob", 1, func() Command { return new(DeregisterJob) }},
 	KindUpsertEvals:       {"UpsertEvals", 1, func() Command { return new(UpsertEvals) }},
 	KindCommitPlan:        {"CommitPlan", 3, func() Command { return new(CommitPlan) }},
@@ -41,11 +41,11 @@ var kinds = [...]struct {
 	KindDrainNode:         {"DrainNode", 1, func() Command { return new(DrainNode) }},
 	KindEndDrain:          {"EndDrain", 1, func() Command { return new(EndDrain) }},
 	KindSwapMeta:          {"SwapMeta", 1, func() Command { return new(SwapMeta) }},
-	KindLaunchJob:         {"LaunchJob", 3, func() Command { return new(LaunchJob) }},
+	KindLaunchJob:         {"LaunchJob", 4, func() Command { return new(LaunchJob) }},
 	KindScaleJob:          {"ScaleJob", 1, func() Command { return new(ScaleJob) }},
 	KindMarkVersion:       {"MarkVersion", 1, func() Command { return new(MarkVersion) }},
 	KindNumberAllocs:      {"NumberAllocs", 1, func() Command { return new(NumberAllocs) }},
-	KindWithAdmission:     {"Ruled", 3, func() Command { return new(WithAdmission) }},
+	KindWithAdmission:     {"Ruled", 4, func() Command { return new(WithAdmission) }},
 	KindReplaceState:      {"ReplaceState", 1, func() Command { return new(ReplaceState) }},
 	KindUpsertVolume:      {"UpsertVolume", 1, func() Command { return new(UpsertVolume) }},
 	KindDeleteVolume:      {"DeleteVolume", 1, func() Command { return new(DeleteVolume) }},

@@ -21,7 +21,7 @@ import (
 // later sections refer to these numbers.
 const (
 	snapshotMagic  = "clusterS"
-	formatVersion  = 13        // newest version that can be read; Snapshot.format chooses the one to write
+	formatVersion  = 14        // newest version that can be read; Snapshot.format chooses the one to write
 	frameFlushSize = 128 << 10 // a longer frame is flushed
 	maxFrameSize   = 64 << 20  // a longer frame is rejected
 )

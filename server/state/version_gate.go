@@ -68,7 +68,7 @@ var (
 	ungated        = jobGate{commandVersion: 1}
 	hostAccessGate = jobGate{KindHostAccess, 3, 13}
 	// featureGates has the gate of each feature level; see cluster.Job.FeatureLevel.
-	featureGates = []jobGate{ungated, {KindJobFeatures, 2, 11}, {KindSwapVolumes, 3, 13}}
+	featureGates = []jobGate{ungated, {KindJobFeatures, 2, 11}, {KindSwapVolumes, 3, 13}, {KindFields05, 4, 14}}
 )
 
 // FeatureLevelNeeds returns the command kind that servers announce if they support a feature level.
@@ -120,6 +120,18 @@ func (sn *Snapshot) newestJobGate() jobGate {
 // jobFormat returns the snapshot format that the retained job versions need, or 0 for any.
 func (sn *Snapshot) jobFormat() byte { return sn.newestJobGate().format }
 
+// ReadNeeds returns the command kind that a server must support to read this state, or 0 if it does
+// not have typed fields. It reads all jobs.
+func (sn *Snapshot) ReadNeeds() Kind {
+	switch gate := sn.newestJobGate(); {
+	case gate.format > typedFieldsFormat:
+		return gate.kind
+	case sn.HasTypedFormat():
+		return KindTypedFields
+	}
+	return 0
+}
+
 // NewestFormat returns the newest state format that this version reads.
 func NewestFormat() int { return formatVersion }
 
@@ -135,11 +147,12 @@ func (sn *Snapshot) Format(typed bool) int {
 // RestoreNeeds returns the newest command kind that all servers must support before this state can
 // replace theirs.
 func (sn *Snapshot) RestoreNeeds() Kind {
+	gate := sn.newestJobGate()
 	if sn.HasManagedVolumes() {
-		return KindSwapVolumes
+		return max(KindSwapVolumes, gate.kind)
 	}
 	format := sn.format()
-	if gate := sn.newestJobGate(); gate.format == format && gate != hostAccessGate {
+	if gate.format == format && gate != hostAccessGate {
 		return gate.kind
 	}
 	switch format {

@@ -1,7 +1,9 @@
 package state
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -52,6 +54,34 @@ func TestHostAccessIsUnreadableForOlderServers(t *testing.T) {
 		t.Errorf("the snapshot has format %d and needs %s, want 13 and TypedFields", sn.format(), sn.RestoreNeeds())
 	}
 	restored(t, s.Store)
+}
+
+// Release 0.4.0 reads version 3 of these commands and snapshots up to format 13.
+func TestRestartBackoffIsUnreadableForOlderServers(t *testing.T) {
+	job := testJob("web")
+	job.TaskGroups[0].Tasks[0].RestartPolicy.MaxDelay = time.Minute
+	for _, c := range []Command{&RegisterJob{Job: job}, &LaunchJob{Job: job}, &WithAdmission{&RegisterJob{Job: job}}} {
+		entry, err := Encode(c)
+		if err != nil || entry[1] != 4 || Needs(c) != KindFields05 {
+			t.Fatalf("%s: has version %d and needs %s: %v, want 4 and Fields05", c.kind(), versionOf(c), Needs(c), err)
+		}
+		if decoded, err := decodeEntry(entry, nil); err != nil || storedJob(decoded[0]).TaskGroups[0].Tasks[0].RestartPolicy.MaxDelay != time.Minute {
+			t.Errorf("%s: decoded as %+v, %v; want the same MaxDelay", c.kind(), decoded, err)
+		}
+	}
+	s := newTestStore(t)
+	s.mustApply(&RegisterJob{At: s.now, Job: job})
+	if sn := s.Snapshot(); sn.format() != 14 || sn.RestoreNeeds() != KindFields05 || sn.ReadNeeds() != KindFields05 {
+		t.Errorf("the snapshot has format %d, and needs %s to restore and %s to read, want 14 and Fields05", sn.format(), sn.RestoreNeeds(), sn.ReadNeeds())
+	}
+	restored(t, s.Store)
+}
+
+// Projects store digests of this text, so a field that a job does not set must not change it.
+func TestSpecJSONOmitsUnsetBackoff(t *testing.T) {
+	if text := string(SpecJSON(testJob("web"))); strings.Contains(text, "ResetAfter") || strings.Contains(text, `"MaxDelay":0,"Mode"`) {
+		t.Errorf("the job's text has fields that release 0.4.0 lacks: %s", text)
+	}
 }
 
 func TestEveryFeatureLevelHasGate(t *testing.T) {
