@@ -50,6 +50,8 @@ type Record struct {
 	// FeatureLevels has, by job ID, the feature level up to which a job gets the settings that it could
 	// also run without; see Job.OptionalLevel. An entry stays while the job may have anonymous volumes.
 	FeatureLevels map[string]int `json:",omitempty"`
+	// Backoff lists the jobs whose restarts back off; see Job.CanBackOff.
+	Backoff []string `json:",omitempty"`
 	// LANAddresses has the macvlan addresses that were taken from a range, by NETWORK/SERVICE.
 	LANAddresses map[string]string `json:",omitempty"`
 	// EngineVolumes lists the Bundle.NativeVolumes that deployed jobs have in Docker Engine, and keep there.
@@ -208,6 +210,16 @@ func (r *Record) ForgetJob(id string) {
 	delete(r.Stops, id)
 	delete(r.Routes, id)
 	r.WithSecrets, r.NoAutoRevert = without(r.WithSecrets, id), without(r.NoAutoRevert, id)
+	r.SetBackoff(id, false)
+}
+
+// SetBackoff adds the job to Backoff, or removes it.
+func (r *Record) SetBackoff(id string, listed bool) {
+	if !listed {
+		r.Backoff = without(r.Backoff, id)
+	} else if !slices.Contains(r.Backoff, id) {
+		r.Backoff = append(r.Backoff, id)
+	}
 }
 
 // ForgetVolume removes a volume, and the path that it replaces.
@@ -247,7 +259,7 @@ func (r Record) Clone() Record {
 	r.Dependencies, r.BuildInputs = cloneMap(r.Dependencies), cloneMap(r.BuildInputs)
 	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
 	r.FeatureLevels, r.LANAddresses = cloneMap(r.FeatureLevels), cloneMap(r.LANAddresses)
-	r.Routes = cloneMap(r.Routes)
+	r.Routes, r.Backoff = cloneMap(r.Routes), slices.Clone(r.Backoff)
 	r.HighestSecretVersions, r.Stops, r.NoAutoRevert = cloneMap(r.HighestSecretVersions), cloneMap(r.Stops), slices.Clone(r.NoAutoRevert)
 	return r
 }

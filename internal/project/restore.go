@@ -139,6 +139,9 @@ func (r *Record) RestoreJob(target, current *cluster.Job, stored map[string]stri
 		r.HighestSecretVersions[id] = max(r.HighestSecretVersions[id], r.SecretVersions[id])
 		r.SecretVersions[id] = version
 	}
+	if backsOff(target) != backsOff(current) {
+		r.SetBackoff(id, backsOff(target))
+	}
 	currentLevel, _ := current.FeatureLevel()
 	if level, _ := target.FeatureLevel(); level < min(currentLevel, r.FeatureLevels[id]) {
 		r.FeatureLevels[id] = max(level, 1)
@@ -146,6 +149,12 @@ func (r *Record) RestoreJob(target, current *cluster.Job, stored map[string]stri
 	if AutoReverts(target) != AutoReverts(current) {
 		r.SetNoAutoRevert(id, !AutoReverts(target) && WritesData(target))
 	}
+}
+
+func backsOff(job *cluster.Job) bool {
+	return slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool {
+		return slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return t.RestartPolicy.MaxDelay > 0 })
+	})
 }
 
 // SetNoAutoRevert adds the job to NoAutoRevert, or removes it.

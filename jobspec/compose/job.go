@@ -171,6 +171,12 @@ const (
 	forever = 365 * 24 * time.Hour
 )
 
+// Docker Engine's backoff: the delay doubles up to maxRestartDelay, and a run of backoffReset resets it.
+const (
+	maxRestartDelay = time.Minute
+	backoffReset    = 10 * time.Second
+)
+
 func (b *jobBuilder) restart(task *hclblock.Block, s types.ServiceConfig) {
 	p := b.restartPolicy(s)
 	restart := task.Block("restart")
@@ -181,6 +187,10 @@ func (b *jobBuilder) restart(task *hclblock.Block, s types.ServiceConfig) {
 		restart.Put("attempts", restartsPerInterval).Put("interval", max(restartInterval, 2*restartsPerInterval*p.delay)).Put("delay", p.delay).Put("mode", "delay")
 	default:
 		restart.Put("attempts", p.attempts).Put("interval", max(cmp.Or(p.window, forever), time.Duration(p.attempts)*p.delay, 5*time.Second)).Put("delay", p.delay).Put("mode", "fail")
+	}
+	// With a backoff, a limited number of attempts might never be used up within its window.
+	if (p.attempts < 0 || p.attempts > 1 && p.window == 0) && p.delay < maxRestartDelay && b.hasBackoff() {
+		restart.Put("max_delay", maxRestartDelay).Put("reset_after", backoffReset)
 	}
 	if s.Name != b.owner.Name {
 		task.Block("lifecycle").Put("hook", "poststart").Set("sidecar", p.always).Set("wait_for_healthy", b.waitsForOwner(s.Name, map[string]bool{}))

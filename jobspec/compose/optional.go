@@ -1,5 +1,5 @@
 // This file translates what a service gets only if the whole cluster supports it: the volumes of its
-// image, and the name of its container.
+// image, the name of its container, and the backoff of its restarts.
 
 package compose
 
@@ -17,6 +17,12 @@ const optionalLevel = 2
 func (b *jobBuilder) hasOptionalSettings() bool {
 	b.job.OptionalLevel = optionalLevel
 	return b.Record.FeatureLevels[b.job.ID] >= optionalLevel
+}
+
+// hasBackoff reports whether the job gets the restart backoff that it has a use for.
+func (b *jobBuilder) hasBackoff() bool {
+	b.job.CanBackOff = true
+	return slices.Contains(b.Record.Backoff, b.job.ID)
 }
 
 // imageVolumes keeps the image's VOLUME paths that no mount takes care of. mounts has the targets, and

@@ -20,3 +20,25 @@ func TestImageVolumesAndContainerName(t *testing.T) {
 	in.Record.Images["db"] = Image{Reference: "db", Volumes: []string{"/secrets"}}
 	expect(t, describe(t, Translate(in)), `!anonymous_volumes`, "warning services.s.image: the image stores data in /secrets")
 }
+
+func TestRestartsBackOffIfTheRecordAllows(t *testing.T) {
+	for keys, want := range map[string]bool{
+		`restart: always`:                                         true,
+		`restart: "on-failure:5"`:                                 true,
+		`restart: "no"`:                                           false,
+		`deploy: {restart_policy: {delay: 5s}}`:                   true,
+		`deploy: {restart_policy: {delay: 2m}}`:                   false,
+		`deploy: {restart_policy: {max_attempts: 9, window: 1m}}`: false,
+	} {
+		in := newInput(t, `services: {s: {image: db, `+keys+`}}`)
+		r := Translate(in)
+		if expect(t, describe(t, r), `!max_delay`); r.Job("s").CanBackOff != want {
+			t.Errorf("%s: CanBackOff is not %t", keys, want)
+		}
+		if in.Record.Backoff = []string{"p-s"}; want {
+			expect(t, describe(t, Translate(in)), `max_delay = "1m"`, `reset_after = "10s"`)
+		} else {
+			expect(t, describe(t, Translate(in)), `!max_delay`)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -17,7 +18,7 @@ func (c *fakeClient) JobFeatures(ctx context.Context, q api.Query) (api.JobFeatu
 		if c.oldServers {
 			return api.JobFeatures{}, errNotFound
 		}
-		return api.JobFeatures{Level: cluster.NewestFeatureLevel(), ServerLevel: cluster.NewestFeatureLevel()}, nil
+		return api.JobFeatures{Level: cmp.Or(c.nodeLevel, cluster.NewestFeatureLevel()), ServerLevel: cluster.NewestFeatureLevel()}, nil
 	})
 }
 

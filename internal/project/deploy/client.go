@@ -65,6 +65,7 @@ type Writer interface {
 	DeregisterJob(ctx context.Context, id string, purge bool, q api.Query) (*api.JobDeregisterResponse, error)
 	StopAllocation(ctx context.Context, id cluster.ID, q api.Query) (*api.AllocStopResponse, error)
 	Restart(ctx context.Context, r api.Restart, a api.AllocListStub) error
+	RestartAllocation(ctx context.Context, id cluster.ID, r cluster.AllocRestartRequest, q api.Query) error
 	SignalAllocation(ctx context.Context, id cluster.ID, r cluster.AllocSignalRequest, q api.Query) error
 	PutVariable(ctx context.Context, v *cluster.Variable, check *uint64) (*cluster.Variable, error)
 	DeleteVariable(ctx context.Context, namespace, path string, check *uint64) error

@@ -25,6 +25,7 @@ type Container struct {
 	AllocID  cluster.ID
 
 	hookFailure string // see postStartFailure
+	backedOff   bool   // see handleBackoff
 }
 
 // The values of Container.State and Container.Health.
@@ -165,7 +166,7 @@ func Assess(containers []Container, wanted int, deployment *cluster.Deployment, 
 		if c.hookFailure != "" {
 			return Progress{Failure: c.Name + ": " + c.hookFailure}
 		}
-		done, looping := c.State == Exited && c.ExitCode == 0, c.Restarts-restartsBefore[c.AllocID] >= CrashLoopRestarts
+		done, looping := c.State == Exited && c.ExitCode == 0, c.backedOff || c.Restarts-restartsBefore[c.AllocID] >= CrashLoopRestarts
 		p.Started = p.Started && c.State != Created && c.State != Lost && (c.State == Running || c.ExitCode != exitNotStarted)
 		p.Healthy = p.Healthy && (done || c.State == Running && (c.Health == "" || c.Health == Healthy))
 		p.Completed, p.Exited = p.Completed && done, p.Exited || done

@@ -48,6 +48,7 @@ type fakeCluster struct {
 
 	defaultClass string // "" means local
 	oldServers   bool   // they have no shared volumes
+	nodeLevel    int    // the lowest feature level of a node; 0 means the newest
 	unreachable  bool   // no node reaches a share
 
 	imageVolumes []string // of all images in the registry

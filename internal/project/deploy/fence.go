@@ -51,6 +51,14 @@ func (c fencedClient) Restart(ctx context.Context, r api.Restart, a api.AllocLis
 	return c.writer.Restart(ctx, r, a)
 }
 
+func (c fencedClient) RestartAllocation(ctx context.Context, id cluster.ID, r cluster.AllocRestartRequest,
+	q api.Query) error {
+	if err := c.lock.renew(ctx); err != nil {
+		return err
+	}
+	return c.writer.RestartAllocation(ctx, id, r, q)
+}
+
 func (c fencedClient) SignalAllocation(ctx context.Context, id cluster.ID, r cluster.AllocSignalRequest,
 	q api.Query) error {
 	if err := c.lock.renew(ctx); err != nil {

@@ -91,7 +91,7 @@ func (e *Engine) observe(ctx context.Context, j *startingJob) error {
 	unplaced := false
 	for _, service := range j.services {
 		if j.pods != "" {
-			unplaced = e.observePods(j, s, current)
+			unplaced = e.observePods(ctx, j, s, current)
 			continue
 		}
 		replicas, wanted := withService(j.job, service, current), replicaCount(j.job, service)
@@ -153,6 +153,9 @@ func (e *Engine) assessService(ctx context.Context, j *startingJob, service stri
 		for _, c := range containers {
 			j.restarts[service][c.AllocID] = c.Restarts
 		}
+	}
+	for i, a := range replicas {
+		containers[i].backedOff = e.handleBackoff(ctx, j, a, service, containers[i].Restarts-j.restarts[service][a.ID])
 	}
 	progress := Assess(containers, wanted, deployment, j.restarts[service])
 	progress.Healthy = progress.Healthy && known && !rollout.HasCrashLoop(replicas, time.Now())

@@ -4,6 +4,7 @@ package deploy
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -95,7 +96,7 @@ func isFailedPull(e cluster.TaskEventView) bool {
 const podCrashLoopRestarts = 5
 
 // observePods updates the progress of a job, and reports whether it lacks allocations.
-func (e *Engine) observePods(j *startingJob, s *rollout.State, current []api.AllocListStub) (unplaced bool) {
+func (e *Engine) observePods(ctx context.Context, j *startingJob, s *rollout.State, current []api.AllocListStub) (unplaced bool) {
 	service, wanted := j.services[0], 0
 	for i := range j.job.TaskGroups {
 		wanted += j.job.TaskGroups[i].Count
@@ -131,7 +132,14 @@ func (e *Engine) observePods(j *startingJob, s *rollout.State, current []api.All
 		if pod.Status == PodFailed && a.FollowupEvalID.IsZero() && !s.HasEval(cluster.EvalPending) {
 			progress.Failure = "a pod has failed: " + cmp.Or(a.ClientDescription, "see its logs")
 		}
-		if pod.Restarts-j.restarts[service][a.ID] >= podCrashLoopRestarts && j.pods == project.PodsReady {
+		seen := pod.Restarts - j.restarts[service][a.ID]
+		looping := seen >= podCrashLoopRestarts
+		for i := range g.Tasks {
+			if e.handleBackoff(ctx, j, a, g.Tasks[i].Name, seen) {
+				looping = true
+			}
+		}
+		if looping && j.pods == project.PodsReady {
 			j.crashLoop = cmp.Or(j.crashLoop, pod.restarting)
 		}
 	}

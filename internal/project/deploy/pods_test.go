@@ -69,7 +69,7 @@ func TestPodBetweenCrashesIsNotReady(t *testing.T) {
 			progress: map[string]Progress{}, status: map[string]ServiceStatus{}, restarts: map[string]map[cluster.ID]int{}}
 		a := api.AllocListStub{AllocFields: api.AllocFields{TaskStates: map[string]cluster.TaskStateView{"main": betweenCrashes(run - time.Second)}}}
 		a.DesiredStatus, a.ClientStatus = cluster.DesiredRun, cluster.ClientRunning
-		New(Config{}).observePods(j, new(rollout.State), []api.AllocListStub{a})
+		New(Config{}).observePods(t.Context(), j, new(rollout.State), []api.AllocListStub{a})
 		if j.done != ready {
 			t.Errorf("after runs of %v: ready = %v, want %v", run, j.done, ready)
 		}

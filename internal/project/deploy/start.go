@@ -63,6 +63,7 @@ type startingJob struct {
 	progress     map[string]Progress // by service, like the next two
 	status       map[string]ServiceStatus
 	restarts     map[string]map[cluster.ID]int
+	endedWaits   []restartWait // see handleBackoff
 	blockedSince time.Time
 	waitReason   string // the last one that was reported
 	done         bool   // it is healthy, has completed or has failed

@@ -306,12 +306,28 @@ func (b *jobBuilder) restartPolicy(task *hclblock.Block, always bool) {
 	r := task.Block("restart")
 	switch {
 	case always || b.restart == "Always" || b.restart == "OnFailure" && b.object.Kind == Pod && !b.object.IsHook():
-		r.Put("attempts", 10).Put("interval", 2*time.Minute).Put("delay", 3*time.Second).Put("mode", "delay")
+		b.restartDelay(r.Put("attempts", 10).Put("interval", 2*time.Minute), 3*time.Second).Put("mode", "delay")
 	case b.restart == "Never":
 		r.Put("attempts", 0).Put("mode", "fail")
 	default:
-		r.Put("attempts", b.backoffLimit()).Put("interval", forever).Put("delay", backoffDelay).Put("mode", "fail")
+		b.restartDelay(r.Put("attempts", b.backoffLimit()).Put("interval", forever), backoffDelay).Put("mode", "fail")
 	}
+}
+
+// The kubelet restarts a container at once, then after 10 s, and doubles that up to five minutes. A run
+// of ten minutes resets the delay. From the second restart on, these values give the same delays.
+const (
+	firstRestartDelay = 5 * time.Second
+	maxRestartDelay   = 5 * time.Minute
+	backoffReset      = 10 * time.Minute
+)
+
+// restartDelay adds the delays to a restart block, and returns it. constant is for a job without backoff.
+func (b *jobBuilder) restartDelay(r *hclblock.Block, constant time.Duration) *hclblock.Block {
+	if b.job.CanBackOff = true; !slices.Contains(b.record.Backoff, b.job.ID) {
+		return r.Put("delay", constant)
+	}
+	return r.Put("delay", firstRestartDelay).Put("max_delay", maxRestartDelay).Put("reset_after", backoffReset)
 }
 
 func (b *jobBuilder) periodic(spec field) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -68,6 +69,24 @@ func TestLoad(t *testing.T) {
 			strings.Replace(workloadWith(ReplicaSet, "web-1", "", "", ""), "{name: web-1}", "{name: web-1, ownerReferences: [{kind: Deployment, controller: true}]}", 1),
 			want: want(`alias "web"`, "!web-1")},
 	})
+}
+
+func TestPodsBackOffIfTheRecordAllows(t *testing.T) {
+	objects, _ := load(t, web("", ""))
+	source := &Source{Namespace: "default", Objects: Merge(nil, objects, MergeOptions{Project: "shop"}).Objects}
+	for listed, want := range map[string][3]time.Duration{"other": {3 * time.Second}, "web": {5 * time.Second, 5 * time.Minute, 10 * time.Minute}} {
+		j := source.Run(project.Record{Backoff: []string{listed}}).Bundle().Jobs[0]
+		job, err := parseJob(j)
+		if err == nil {
+			err = job.Validate().Err()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if p := job.TaskGroups[0].Tasks[0].RestartPolicy; !j.CanBackOff || [3]time.Duration{p.Delay, p.MaxDelay, p.ResetAfter} != want {
+			t.Errorf("with %s listed: CanBackOff = %t and the policy is %+v, want true and the delays %v", listed, j.CanBackOff, p, want)
+		}
+	}
 }
 
 // FuzzTranslate requires that objects without errors give job files that can be parsed.
