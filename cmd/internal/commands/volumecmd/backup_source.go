@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/cluster"
@@ -39,12 +40,22 @@ func openBackup(c *cli.Context, client *api.Client, input string, v *cluster.Vol
 		if err != nil {
 			return nil, "", err
 		}
-		if name, err = chooseBackup(c, client, backups, volumeName, v); err != nil {
+		if name, err = chooseBackup(c, client, slices.Clone(backups), volumeName, v); err != nil {
 			return nil, "", fmt.Errorf("find backup in %s: %w", location, err)
+		}
+		if len(backups) > 1 && slices.ContainsFunc(backups, func(b archive.Backup) bool { return b.Name == name && isFromTheFuture(c, b.At) }) {
+			return nil, "", fmt.Errorf("find backup in %s: %w", location, errFutureBackup(name))
 		}
 	}
 	from, err = at.ReadEncrypted(c.Ctx(), name, ids)
 	return from, at.Location(name), err
+}
+
+// isFromTheFuture reports whether a backup's date is from a clock that was far ahead.
+func isFromTheFuture(c *cli.Context, at time.Time) bool { return at.Sub(c.App.Now()) > 24*time.Hour }
+
+func errFutureBackup(name string) error {
+	return fmt.Errorf("backup %s is dated in the future, so another may be newer: specify the one to restore", name)
 }
 
 // chooseBackup returns the file name of v's latest backup. If v is nil or has none, it chooses

@@ -192,4 +192,12 @@ func TestRestoreChoosesAmongVolumesOfOneName(t *testing.T) {
 	c.want(exitcode.Error, "specify one backup file", "volume", "restore", "db", dir)
 	c.warning = "a file was not restored"
 	c.want(exitcode.OK, "Warning: a file was not restored", "volume", "restore", "db", filepath.Join(dir, overlapping))
+
+	dir = t.TempDir()
+	addBackup("cccccccc", "01")
+	future := "db-cccccccc-20990101-120000.tar.zst"
+	if err := os.WriteFile(filepath.Join(dir, future), stream.Bytes(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.want(exitcode.Error, future+" is dated in the future", "volume", "restore", "-replace", "db", dir)
 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"time"
 
@@ -96,7 +97,15 @@ func chooseStoredBackup(c *cli.Context, client *api.Client, v *api.VolumeView) (
 		return b, cluster.Errorf(cluster.CodeNotFound, "restore volume %q: %s has no backup of it", v.Name, stored.Destination)
 	}
 	b = stored.Backups[0]
-	if newest := v.History().Newest; newest != nil && time.Unix(0, newest.At).Unix() > b.At.Unix() {
+	newest := v.History().Newest
+	if isFromTheFuture(c, b.At) && len(stored.Backups) > 1 { // the dates do not tell the order
+		i := slices.IndexFunc(stored.Backups, func(b api.StoredBackup) bool { return newest != nil && path.Base(newest.Place) == b.Name })
+		if i < 0 {
+			return b, fmt.Errorf("restore volume %q: %w", v.Name, errFutureBackup(b.Name))
+		}
+		return stored.Backups[i], nil
+	}
+	if newest != nil && time.Unix(0, newest.At).Unix() > b.At.Unix() {
 		return b, fmt.Errorf("restore volume %q: no node finds its newest backup, %s, so nothing was changed: "+
 			"to restore the one made %s, add its name, %s", v.Name, newest.Place, c.Out.Since(b.At), b.Name)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli/clitest"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/server/api"
 )
@@ -64,4 +65,22 @@ func TestStoredRestoreDoesNotFallBackToAnOlderBackup(t *testing.T) {
 	v.BackupHistory = &cluster.BackupHistory{Newest: &cluster.VolumeBackup{At: 1e18, Place: "/nas/hourly"}}
 	c.want(exitcode.Error, "no node finds its newest backup", "volume", "restore", "-stored", "db")
 	c.want(exitcode.OK, "Restored volume", "volume", "restore", "-stored", "db", "nightly")
+}
+
+func TestStoredRestoreIsNotMisledByABackupFromTheFuture(t *testing.T) {
+	c, v := newReplacement(t, func() error { return nil })
+	c.session.Fake.Handlers[api.VolumeBackupsList] = func(string, url.Values, []byte) (any, error) {
+		return api.StoredBackups{Destination: "/nas", Backups: []api.StoredBackup{
+			{Name: "future", Location: "/nas", At: clitest.Now.AddDate(5, 0, 0)}, {Name: "nightly", Location: "/nas", At: clitest.Now}}}, nil
+	}
+	var request string
+	c.session.Fake.Handlers[api.VolumeRecover] = func(_ string, _ url.Values, body []byte) (any, error) {
+		request = string(body)
+		return api.VolumeOperation{Finished: time.Now()}, nil
+	}
+	c.want(exitcode.Error, "backup future is dated in the future", "volume", "restore", "-stored", "db")
+	v.BackupHistory = &cluster.BackupHistory{Newest: &cluster.VolumeBackup{At: clitest.Now.UnixNano(), Place: "/nas/nightly"}}
+	if c.want(exitcode.OK, "Restored volume", "volume", "restore", "-stored", "db"); !strings.Contains(request, "nightly") {
+		t.Errorf("request = %s, want the backup that was written last", request)
+	}
 }

@@ -112,6 +112,7 @@ func TestServersNoticeLapses(t *testing.T) {
 		"new policy":        {nil, none, &cluster.BackupPolicy{Interval: time.Hour, ModifyTime: now.UnixNano()}, hourly, NoLapse},
 		"slightly late":     {writtenBy(nodeA, cluster.PolicyOfCluster, 100*time.Minute), none, nil, hourly, NoLapse},
 		"late":              {writtenBy(nodeA, cluster.PolicyOfCluster, 80*time.Minute), none, nil, hourly, Overdue},
+		"from the future":   {writtenBy(nodeA, cluster.PolicyOfCluster, 9000*time.Hour), none, nil, hourly, Overdue},
 		"late by block":     {writtenBy(nodeA, cluster.PolicyOfNode, 0), &cluster.BackupBlock{To: "/mnt", Cron: "0 * * * *"}, nil, nil, Overdue},
 		"left its block":    {writtenBy(nodeB, cluster.PolicyOfNode, 0), none, nil, nil, Ended},
 		"turned off":        {writtenBy(nodeB, cluster.PolicyOfNode, 0), none, &cluster.BackupPolicy{Off: true}, nil, NoLapse},

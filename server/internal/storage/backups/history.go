@@ -88,7 +88,7 @@ func FindLapse(sn *state.Snapshot, v *cluster.Volume, now time.Time) (_ Lapse, d
 		return NoLapse, due
 	}
 	due = time.Unix(0, max(v.CreateTime, p.ModifyTime))
-	if h.Newest != nil {
+	if h.Newest != nil && time.Unix(0, h.Newest.At).Sub(now) < time.Hour { // otherwise its node's clock was ahead
 		if next := p.Next(time.Unix(0, h.Newest.At)); next.After(due) {
 			due = next
 		}
