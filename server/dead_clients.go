@@ -85,17 +85,12 @@ func (d downSince) expired(sn *state.Snapshot, timeout time.Duration, now time.T
 	return ids, next
 }
 
-// isDisposable reports whether a node that is down is only a client, and stores no volume and no
-// image that the ready nodes lack.
+// isDisposable reports whether a node that is down is only a client, has no data, and stores no image
+// that the ready nodes lack.
 func isDisposable(sn *state.Snapshot, id cluster.ID) bool {
 	member, _, err := readMeta[memberRecord](sn, metakey.MemberPrefix+id.String())
-	if err != nil || member != nil && member.Role != pki.RoleClient {
+	if err != nil || member != nil && member.Role != pki.RoleClient || mayHaveData(sn, sn.Node(id)) {
 		return false
-	}
-	for v := range sn.Volumes(cluster.AllNamespaces) {
-		if v.NodeID == id || v.Replication.StoredOn(id) || v.Move != nil && v.Move.To == id {
-			return false
-		}
 	}
 	isReadyCopy := func(h cluster.ImageHolder) bool {
 		node := sn.Node(h.NodeID)
@@ -107,4 +102,33 @@ func isDisposable(sn *state.Snapshot, id cluster.ID) bool {
 		}
 	}
 	return true
+}
+
+// mayHaveData reports whether a node has volumes of any kind, or a job is pinned to it, as one with host
+// paths is.
+func mayHaveData(sn *state.Snapshot, n *cluster.Node) bool {
+	if len(n.AnonymousVolumes)+len(n.VolumeCopies()) > 0 {
+		return true
+	}
+	for _, v := range n.HostVolumes() {
+		if !v.ReadOnly {
+			return true
+		}
+	}
+	for v := range sn.Volumes(cluster.AllNamespaces) {
+		if v.NodeID == n.ID || v.Replication.StoredOn(n.ID) || v.Move != nil && v.Move.To == n.ID {
+			return true
+		}
+	}
+	isPin := func(c cluster.Constraint) bool {
+		return c.Operand != "!=" && c.Operand != "not" &&
+			(c.LTarget == "${node.unique.id}" && c.RTarget == n.ID.String() || c.LTarget == "${node.unique.name}" && c.RTarget == n.Name)
+	}
+	for job := range sn.Jobs(cluster.AllNamespaces, "") {
+		if slices.ContainsFunc(job.Constraints, isPin) ||
+			slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return slices.ContainsFunc(g.Constraints, isPin) }) {
+			return true
+		}
+	}
+	return false
 }

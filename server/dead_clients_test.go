@@ -73,9 +73,10 @@ func TestDeadClientTimeoutRemovesOnlyDisposableClients(t *testing.T) {
 	})
 }
 
-func TestDeadClientTimeoutRestartsAfterAClientWasUp(t *testing.T) {
+// newStore returns a state without Raft, and a function that applies a command to it.
+func newStore(t *testing.T) (*state.Store, func(state.Command)) {
 	store := state.New()
-	apply := func(c state.Command) {
+	return store, func(c state.Command) {
 		text, err := state.Encode(c)
 		if err == nil {
 			_, err = store.Apply(store.Snapshot().Index()+1, text)
@@ -84,6 +85,44 @@ func TestDeadClientTimeoutRestartsAfterAClientWasUp(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+func TestClientWithAnyDataIsNotDisposable(t *testing.T) {
+	pin := func(operand string) func(*cluster.Node, *cluster.Job) {
+		return func(n *cluster.Node, j *cluster.Job) {
+			j.TaskGroups[0].Constraints = []cluster.Constraint{{LTarget: "${node.unique.id}", Operand: operand, RTarget: n.ID.String()}}
+		}
+	}
+	hostVolume := func(readOnly bool) func(*cluster.Node, *cluster.Job) {
+		return func(n *cluster.Node, _ *cluster.Job) {
+			cluster.HostVolume{Name: "data", Path: "/srv", ReadOnly: readOnly}.SetAttribute(n.Attributes)
+		}
+	}
+	for name, c := range map[string]struct {
+		change func(*cluster.Node, *cluster.Job)
+		want   bool
+	}{
+		"anonymous volume": {func(n *cluster.Node, _ *cluster.Job) { n.AnonymousVolumes = make([]cluster.AnonymousVolume, 1) }, true},
+		"old copy": {func(n *cluster.Node, _ *cluster.Job) {
+			n.Attributes["unique.host_volume_data."+otherID.String()] = "default/db:/v"
+		}, true},
+		"host volume":           {hostVolume(false), true},
+		"read-only host volume": {hostVolume(true), false},
+		"pinned job":            {pin("="), true},
+		"job that avoids it":    {pin("!="), false},
+	} {
+		store, apply := newStore(t)
+		node, job := newNode(nodeID, "one"), newJob("db", 1, 100)
+		c.change(node, job)
+		apply(&state.RegisterJob{Job: job})
+		if got := mayHaveData(store.Snapshot(), node); got != c.want {
+			t.Errorf("%s: mayHaveData = %t, want %t", name, got, c.want)
+		}
+	}
+}
+
+func TestDeadClientTimeoutRestartsAfterAClientWasUp(t *testing.T) {
+	store, apply := newStore(t)
 	setStatus := func(status string, at time.Time) {
 		apply(&state.NodeStatus{At: at.UnixNano(), ID: nodeID, Status: status})
 	}

@@ -168,7 +168,7 @@ func (h *apiHandler) deleteNodePool(r *request) (writeResult, error) {
 		}
 		for n := range sn.Nodes() {
 			if n.NodePool == r.arg {
-				return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete node pool %q: node %s is in it: change node_pool in the node's configuration first", r.arg, n.Name)
+				return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete node pool %q: node %s is in it: change node_pool in the node's configuration first, or remove the node if it is gone", r.arg, n.Name)
 			}
 		}
 		for j := range sn.Jobs(cluster.AllNamespaces, "") {

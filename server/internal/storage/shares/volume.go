@@ -60,7 +60,7 @@ func checkUniqueName(sn *state.Snapshot, v *cluster.Volume) error {
 	}
 	for n := range sn.Nodes() {
 		if _, configured := n.HostVolume(v.Name); configured {
-			return rejected("node %s has a configured host_volume with that name: remove it there, or choose another name", n.Name)
+			return rejected("node %s has a configured host_volume with that name: remove it there, remove the node if it is gone, or choose another name", n.Name)
 		}
 	}
 	return nil
