@@ -267,6 +267,9 @@ func (b *jobBuilder) batch() {
 	b.root.Put("type", cluster.JobTypeBatch)
 	b.job.Pods = project.PodsCompleted
 	b.spec.ignore("selector", "manualSelector", "ttlSecondsAfterFinished", "podReplacementPolicy")
+	if b.object.Kind == Job && !b.object.IsHook() {
+		b.spec.get("ttlSecondsAfterFinished").noEffect("a finished Job stays until `kube delete` or `kube apply --prune` removes it")
+	}
 	for _, key := range []string{"podFailurePolicy", "successPolicy", "backoffLimitPerIndex", "maxFailedIndexes"} {
 		b.spec.get(key).noEffect("each pod is retried up to backoffLimit times, and all must succeed")
 	}

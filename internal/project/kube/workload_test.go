@@ -32,6 +32,8 @@ func TestWorkloads(t *testing.T) {
 		{name: "Parallel", manifests: workloadWith(StatefulSet, "db", "podManagementPolicy: Parallel,", "", ""), want: want("!ordered")},
 		{name: "partition", manifests: workloadWith(StatefulSet, "db", "updateStrategy: {rollingUpdate: {partition: 1}},", "", ""), want: want("invalid …partitioned updates")},
 		{name: "DaemonSet", manifests: workloadWith(DaemonSet, "agent", "", "hostNetwork: True, hostPID: true,", ""), want: want(`type = "system"`, `network_mode = "host"`, `pid_mode = "host"`, "!attach")},
+		{name: "Job with a TTL", manifests: workloadWith(Job, "once", "ttlSecondsAfterFinished: 60,", "restartPolicy: Never,", ""),
+			want: want("warning …ttlSecondsAfterFinished: has no effect")},
 		{name: "Job", manifests: workloadWith(Job, "once", "completions: 5, parallelism: 2, backoffLimit: 1, activeDeadlineSeconds: 60, completionMode: Indexed,", "restartPolicy: Never,", ""),
 			want: want(`type = "batch"`, `count = 5 parallelism = 2 deadline = "1m"`, "reschedule { attempts = 1", "restart { attempts = 0", `JOB_COMPLETION_INDEX = "${NOMAD_ALLOC_INDEX}"`)},
 		{name: "Job that restarts its container", manifests: workloadWith(Job, "once", "", "restartPolicy: OnFailure,", ""), want: want("reschedule { attempts = 0", "restart { attempts = 6")},
