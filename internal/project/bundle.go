@@ -55,6 +55,8 @@ type Bundle struct {
 	Images   map[string]ImageSource // by service; the images of other services are not pinned
 	Record   Record                 // the one that was translated, with the new decisions
 	Problems []Problem
+	// InactiveImages has the ImageSource.Name of the services that the files define, but do not enable.
+	InactiveImages []string
 	// BindSources has the sources of the bind mounts of all services, including inactive ones.
 	BindSources []string
 	// NativeVolumes names the volumes with driver options that need no Docker Engine, including those

@@ -3,6 +3,7 @@
 package project
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -38,21 +39,58 @@ func (s ImageSource) NeedsLookup(r Record, request Request) bool {
 	return !known || s.CanPull && (request.Pull || s.AlwaysPull && !request.Unattended || old.Content != "")
 }
 
-// UnusedImages returns the images that the project pushed, except the newest keep tags of each name,
-// those that one of the job versions uses, and those that the record pins. Without jobs, and with
-// nothing to keep, the pins do not count.
-func UnusedImages(r Record, namespace string, keep int, versions []*cluster.Job) (unused []string) {
-	pinned, tags := map[string]bool{}, map[string]int{}
+// UnusedImages returns the images that the project pushed, except those that one of the job versions
+// uses, those that the record pins, and the newest keep tags of each repository. The repositories without
+// a used or pinned tag, such as those of removed services, count as one. Without jobs, and with nothing to
+// keep, the pins do not count.
+func UnusedImages(r Record, keep int, versions []*cluster.Job) (unused []string) {
+	used, active, tags := usedReferences(versions), map[string]bool{}, map[string]int{}
 	for _, image := range r.Images {
-		pinned[image.Reference] = keep > 0 || len(versions) > 0
+		if keep > 0 || len(versions) > 0 {
+			used[cluster.QualifyImageName(image.Reference)] = true
+		}
+	}
+	repositoryOf := func(name string) string { return name[:max(strings.LastIndexByte(name, ':'), 0)] }
+	for name := range used {
+		active[repositoryOf(name)] = true
 	}
 	for _, name := range slices.Backward(r.Pushed) {
-		repository := name[:max(strings.LastIndexByte(name, ':'), 0)]
-		tags[repository]++
-		image := cluster.PushedImage{Namespace: namespace, Name: cluster.QualifyImageName(name)}
-		if !pinned[name] && tags[repository] > keep && !slices.ContainsFunc(versions, image.UsedBy) {
+		qualified := cluster.QualifyImageName(name)
+		repository := repositoryOf(qualified)
+		if !active[repository] {
+			repository = ""
+		}
+		if tags[repository]++; !used[qualified] && tags[repository] > keep {
 			unused = append(unused, name)
 		}
 	}
 	return unused
+}
+
+// usedReferences returns the qualified references of the jobs' images. Stopped jobs count.
+func usedReferences(jobs []*cluster.Job) map[string]bool {
+	used := map[string]bool{}
+	for _, job := range jobs {
+		for _, image := range JobImages(job) {
+			used[cluster.QualifyImageName(image.Reference)] = true
+		}
+	}
+	return used
+}
+
+// StalePins returns the sorted keys of Record.Images that neither the files nor one of the job versions use.
+func StalePins(r Record, b *Bundle, versions []*cluster.Job) []string {
+	stale, used := maps.Clone(r.Images), usedReferences(versions)
+	maps.DeleteFunc(stale, func(name string, pin Image) bool {
+		return used[cluster.QualifyImageName(pin.Reference)] || slices.Contains(b.InactiveImages, name)
+	})
+	for _, source := range b.Images {
+		delete(stale, source.Name)
+	}
+	for _, j := range b.Jobs {
+		for _, source := range j.Images {
+			delete(stale, source.Name)
+		}
+	}
+	return slices.Sorted(maps.Keys(stale))
 }

@@ -58,6 +58,11 @@ func WritesHostPaths(job *cluster.Job) bool {
 	})
 }
 
+// RunsOnlyOnce reports whether the job is that of a Kubernetes Job, which only new manifests run again.
+func RunsOnlyOnce(job *cluster.Job) bool {
+	return job.IsBatch() && !job.IsTemplate() && job.Meta[cluster.MetaKubeObject] != ""
+}
+
 // AutoReverts reports whether the servers roll the job back when its deployment fails.
 func AutoReverts(job *cluster.Job) bool {
 	return slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Update != nil && g.Update.AutoRevert })
@@ -103,6 +108,30 @@ func TaskImage(t *cluster.Task) Image {
 	}
 	reference, _ := t.Config["image"].(string)
 	return Image{Reference: reference, Content: cmp.Or(t.Meta[MetaImage], t.Meta[MetaKubeImage])}
+}
+
+// JobImages returns the images of the job's tasks, and those that its artifacts come from.
+func JobImages(job *cluster.Job) (images []Image) {
+	for _, t := range Tasks(job) {
+		if image := TaskImage(t); image.Reference != "" {
+			images = append(images, image)
+		}
+	}
+	for _, name := range artifactImages(job) {
+		images = append(images, Image{Reference: name})
+	}
+	return images
+}
+
+func artifactImages(job *cluster.Job) (names []string) {
+	for _, t := range Tasks(job) {
+		for _, artifact := range t.Artifacts {
+			if name, pushed := artifact.ImageName(); pushed {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
 }
 
 // WithImages returns a copy of the job with the references that replace returns, where "" keeps one. It

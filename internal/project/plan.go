@@ -193,7 +193,7 @@ type JobStep struct {
 	PushFiles    bool `json:",omitempty"` // the cluster lacks Job.FilesImage
 	StoreSecrets bool `json:",omitempty"`
 	AwaitRollout bool `json:",omitempty"` // only allocations of the newest version count as healthy
-	PruneSecrets bool `json:",omitempty"` // once it is healthy, remove the items of earlier versions
+	PruneSecrets bool `json:",omitempty"` // once it is healthy, remove the items that no kept version uses
 
 	// These describe the step.
 	Type       string // of the job

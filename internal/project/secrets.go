@@ -27,43 +27,6 @@ func (j *Job) ChangedItems(stored map[string]string) (keys []string) {
 	return keys
 }
 
-// keptSecretSets is how many earlier sets of a job's secret values ItemsForRollback keeps.
-const keptSecretSets = 2
-
-// ItemsForRollback returns the stored items that current lacks, and that the job's last earlier versions use.
-// versions are newest first. Those that never became stable do not count, unless none did. It leaves room in
-// the variable for the next values.
-func ItemsForRollback(stored, current map[string]string, versions []*cluster.Job) map[string]string {
-	kept, sets := map[string]string{}, 0
-	room := min(cluster.MaxVariableSize/4, cluster.MaxVariableSize-2*itemsSize(current))
-	anyStable := slices.ContainsFunc(versions, func(v *cluster.Job) bool { return v.Stable })
-	for _, v := range versions {
-		more := maps.Clone(kept)
-		for _, key := range UsedItems(v) {
-			value, exists := stored[key]
-			if _, stays := current[key]; exists && !stays && (v.Stable || !anyStable) {
-				more[key] = value
-			}
-		}
-		if len(more) == len(kept) {
-			continue
-		}
-		if sets++; sets > keptSecretSets || itemsSize(more) > room {
-			break
-		}
-		kept = more
-	}
-	return kept
-}
-
-// itemsSize counts each key twice, because ownItemsKey lists it.
-func itemsSize(items map[string]string) (size int) {
-	for key, value := range items {
-		size += 2*len(key) + len(" ") + len(value)
-	}
-	return size
-}
-
 // MergeOwnItems returns the stored items with own added. With prune, it leaves out the other items
 // that an earlier call added.
 func MergeOwnItems(stored, own map[string]string, prune bool) map[string]string {

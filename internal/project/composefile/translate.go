@@ -48,6 +48,9 @@ func (t *Translator) Translate(record project.Record) *project.Bundle {
 	result := compose.Translate(in)
 	b := &project.Bundle{OneOff: (*project.Job)(result.OneOff), Declared: t.DeclaredJobs(record), Volumes: result.Volumes,
 		Images: t.imageSources(), Record: result.Record, NativeVolumes: result.NativeVolumes, BindSources: result.BindSources}
+	for _, name := range t.DisabledServiceNames() {
+		b.InactiveImages = append(b.InactiveImages, t.ImageSource(t.DisabledServices[name]).Name)
+	}
 	for _, j := range result.Jobs {
 		b.Jobs = append(b.Jobs, (*project.Job)(j))
 	}

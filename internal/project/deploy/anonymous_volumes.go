@@ -78,6 +78,24 @@ func (e *Engine) planAnonymousDeletion(ctx context.Context, plan *project.Remova
 	return names, err
 }
 
+// forgetRemovedJobs drops the entries of Record.FeatureLevels whose jobs have left no data. It skips
+// those that this deployment has removed, because their nodes may not have reported yet.
+func (a *applier) forgetRemovedJobs(ctx context.Context) error {
+	removed := slices.DeleteFunc(slices.Collect(maps.Keys(a.record.FeatureLevels)), func(id string) bool {
+		return a.owns(id) || slices.Contains(a.bundle.Declared, id) || slices.Contains(a.plan.Remove, id)
+	})
+	all, hidden, err := a.anonymousVolumes(ctx, removed)
+	if hidden || err != nil {
+		return err
+	}
+	for _, id := range removed {
+		if !slices.ContainsFunc(all, func(v api.AnonymousVolume) bool { return v.JobID == id }) {
+			delete(a.record.FeatureLevels, id)
+		}
+	}
+	return nil
+}
+
 func anonymousName(v api.AnonymousVolume) string {
 	return fmt.Sprintf("%s-%d:%s", v.JobID, v.Index+1, v.Path)
 }

@@ -19,8 +19,8 @@ type ApplyOptions struct {
 	// Detach waits only for the services that others depend on. A plan with a one-off job implies it.
 	Detach  bool
 	Timeout time.Duration // limits the wait for services; 0 means no limit
-	// DeferCleanup leaves what a rollback needs until Engine.Cleanup is called: the orphans, and the secret
-	// values and images of earlier versions. An orphan stops first only if it conflicts with a job that starts.
+	// DeferCleanup removes nothing until Engine.Cleanup is called, so that the deployment can be rolled back:
+	// neither orphans nor images. An orphan stops first only if it conflicts with a job that starts.
 	DeferCleanup bool
 }
 
@@ -154,12 +154,12 @@ func (a *applier) startJobs(ctx context.Context) error {
 		case step.Action != project.ActionNone:
 			s.submit = func(ctx context.Context) error { return a.submit(ctx, j, a.jobIndexes[j.ID]) }
 		case step.StoreSecrets: // its variable was deleted
-			if err := a.storeSecrets(ctx, j, false); err != nil {
+			if err := a.storeSecrets(ctx, j); err != nil {
 				return err
 			}
 		}
 		if step.PruneSecrets && !a.options.DeferCleanup {
-			s.healthy = func(ctx context.Context) error { return a.storeSecrets(ctx, j, true) }
+			s.healthy = func(ctx context.Context) error { return a.pruneSecrets(ctx, j) }
 		}
 		if a.isAwaited(i) {
 			all = append(all, s)
@@ -188,7 +188,7 @@ func (a *applier) registerStopped(ctx context.Context) error {
 
 // submit stores a job's secrets, and registers it if its modify index is the expected one.
 func (e *Engine) submit(ctx context.Context, j *selectedJob, index uint64) error {
-	if err := e.storeSecrets(ctx, j, false); err != nil {
+	if err := e.storeSecrets(ctx, j); err != nil {
 		return err
 	}
 	options := api.RegisterOptions{Submission: &api.JobSubmission{Source: string(j.HCL), Format: "hcl2"}, CheckIndex: &index}

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"context"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -105,7 +106,7 @@ func TestFailedBuildPinsNoImage(t *testing.T) {
 		r := f.newRun()
 		f.must(r.up())
 		f.expect("shop-web.*starts=1", "image .*build-2")
-		f.must(r.Prune(r.ctx, 0))
+		f.must(r.withLock(r.ctx, func(ctx context.Context) error { return r.pruneLocked(ctx, 0) }))
 		f.expect("image .*build-1", "!build-2")
 	})
 }

@@ -27,7 +27,7 @@
 //     and removes orphans.
 //  6. It stores each job's secrets and registers the job once its dependencies are ready. It waits
 //     with blocking queries; only the results of health checks are polled, from the nodes. Finally
-//     it removes old secrets and images. The CLI prints its events.
+//     it removes the values and images that no kept version needs. The CLI prints its events.
 //
 // So that an interrupted run can be completed, a volume is recorded before it is created, and a job
 // is purged after its secrets. TestNextRunCompletesInterruptedChange ends a run before and after

@@ -58,7 +58,7 @@ func (e *Engine) PlanImageUpdate(ctx context.Context, r ImageUpdateRequest) (*Im
 			name, _, _ := strings.Cut(reference, "@")
 			return references[name]
 		})
-		if len(replaced) == 0 || runsOnlyOnce(current) {
+		if len(replaced) == 0 || project.RunsOnlyOnce(current) {
 			continue
 		}
 		if stopped := e.stoppedDependency(id); stopped != "" {

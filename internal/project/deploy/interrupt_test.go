@@ -45,7 +45,7 @@ var interruptScenarios = map[string]interruptScenario{
 	"first deployment": {(*fixture).writeShop, (*testRun).up,
 		[]string{`shop-db.*running.*hunter1`, `shop-web.*running.*hunter2`, `rows:seed\+row settings:old\]`}},
 	"changed secret and file": {edited(".env", "DB=hunter3\nWEB=hunter2", "site.conf", "two"), (*testRun).up,
-		[]string{`shop-db.*running.*hunter3`, `!hunter1`, `shop-web.*starts=2`, `rows:seed\+row\+row `}},
+		[]string{`shop-db.*running.*hunter3`, `PASSWORD:hunter1 `, `shop-web.*starts=2`, `rows:seed\+row\+row `}},
 	"restarted dependent": {edited(".env", "DB=hunter3\nWEB=hunter2"), (*testRun).up,
 		[]string{`shop-web.*starts=2`}},
 	"reseed": {editedOnBothSides, upWith(project.Request{Reseed: true}),

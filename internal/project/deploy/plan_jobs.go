@@ -214,7 +214,14 @@ func (p *planner) completeJobSteps(ctx context.Context) error {
 		startOnly := startOnly || step.Outdated
 		step.Digest = project.Digest(j.HCL)
 		step.StoreSecrets = (step.Action != project.ActionNone || !startOnly) && !maps.Equal(j.items(false), j.stored.Items)
-		step.PruneSecrets = step.PruneSecrets && !startOnly && !maps.Equal(j.items(true), j.items(false))
+		step.PruneSecrets = step.PruneSecrets && !startOnly && j.hasEarlierItems()
+		if step.PruneSecrets && step.Action == project.ActionNone {
+			settled, err := p.settledItems(ctx, j)
+			if err != nil {
+				return err
+			}
+			step.PruneSecrets = !maps.Equal(settled, j.stored.Items)
+		}
 		if j.FilesImage != "" {
 			image := findImage(images, j.FilesImage)
 			step.PushFiles = image == nil || len(image.Holders) <= len(image.DownHolders)

@@ -30,6 +30,9 @@ type RollbackRequest struct {
 	KeepImpossible bool
 	// LiveItems are written back to the variables of the jobs that are not kept. It may be nil.
 	LiveItems LiveItems
+	// Secrets has the current values of Kubernetes Secrets, which the earlier versions get; see
+	// project.CurrentSecrets. If it is nil, they keep those that they have.
+	Secrets map[string]string
 }
 
 // Rollback is the plan for a rollback.
@@ -39,6 +42,7 @@ type Rollback struct {
 	Kept     []string // those that differ from the target, and that the request's options leave as they are
 	// Restored has those that have changed and equal the target again, as after their auto_revert.
 	Restored []string
+	Values   map[string][]string // the names of the values that it reverts, by job ID
 	Warnings []string
 
 	versionChange
@@ -82,12 +86,12 @@ func (e *Engine) PlanRollback(ctx context.Context, r RollbackRequest) (*Rollback
 		return nil, err
 	}
 	p := &rollbackPlanner{Engine: e, request: r, current: current, targets: map[string]*cluster.Job{},
-		plan: &Rollback{versionChange: versionChange{basis: e.newBasis(), record: e.record.Clone(), items: LiveItems{}}}}
+		plan: &Rollback{Values: map[string][]string{}, versionChange: versionChange{basis: e.newBasis(), record: e.record.Clone(), items: LiveItems{}}}}
 	if err := runSteps(ctx, p.planJobs, p.keepDependencies, p.restorePins, p.restoreRoutes); err != nil {
 		return nil, err
 	}
 	if !r.KeepImpossible && slices.ContainsFunc(p.plan.Jobs, func(id string) bool { return current[id].Meta[cluster.MetaKubeObject] != "" }) {
-		p.warnf("the stored Kubernetes objects, and the files that pods mount from them, keep their newer content: apply the earlier manifests to restore them")
+		p.warnf("Secrets, mounted ConfigMaps and the other stored Kubernetes objects keep their current content: apply the earlier manifests to restore them")
 	}
 	slices.Sort(p.plan.Jobs)
 	slices.Sort(p.plan.Kept)
@@ -144,7 +148,7 @@ func (p *rollbackPlanner) planJobs(ctx context.Context) error {
 		}
 	}
 	if len(missing) > 0 && len(p.plan.stops) > 0 && !p.request.KeepImpossible { // as after a rename
-		obstacles = append(obstacles, fmt.Sprintf("job %q no longer exists, and the rollback would stop job %q, which may have replaced it", missing[0], p.plan.stops[0]))
+		obstacles = append(obstacles, fmt.Sprintf(project.ObstacleRenamed, missing[0], p.plan.stops[0]))
 	}
 	if len(obstacles) > 0 {
 		return cluster.Errorf(cluster.CodeRejected, "roll back project %q: %s. Nothing was changed: choose a newer revision, or deploy the earlier files again",
@@ -161,7 +165,7 @@ func (p *rollbackPlanner) planJob(ctx context.Context, current *cluster.Job) (ob
 		return "", nil
 	}
 	if wanted.CreateIndex != current.CreateIndex {
-		return "it was removed and created again since, so its earlier versions are gone", nil
+		return project.ObstacleRecreated, nil
 	}
 	target := current
 	if wanted.Version != current.Version {
@@ -171,7 +175,7 @@ func (p *rollbackPlanner) planJob(ctx context.Context, current *cluster.Job) (ob
 		}
 		i := slices.IndexFunc(versions, func(v *cluster.Job) bool { return v.Version == wanted.Version })
 		if i < 0 {
-			return fmt.Sprintf("its version %d is no longer stored", wanted.Version), nil
+			return fmt.Sprintf(project.ObstacleVersionGone, wanted.Version), nil
 		}
 		target = versions[i]
 	}
@@ -232,17 +236,22 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 	next := target.KeepingScaled(current).Spec()
 	next.Stop, next.HostAccess = current.Stop && !p.record.HasStopped(current), current.HostAccess
 	differs := cluster.Diff(current, next, false).Type != cluster.DiffNone
-	if differs && runsOnlyOnce(current) {
+	if differs && project.RunsOnlyOnce(current) {
 		p.warnf("%s has already run, and its earlier version does not run again", current.Meta[cluster.MetaKubeObject])
 		return "", nil
 	}
 	stateful := p.changesData(current) || p.changesData(target)
 	stored := new(cluster.Variable)
-	if len(project.UsedItems(target)) > 0 {
+	if len(project.UsedItems(target))+len(project.UsedItems(current)) > 0 {
 		var err error
 		if stored, err = p.readVariable(ctx, project.VariablePath(target.ID)); err != nil {
 			return "", fmt.Errorf("read the secrets of job %q: %w", target.ID, err)
 		}
+	}
+	var secrets map[string]string
+	if differs && p.request.Secrets != nil {
+		secrets = project.CurrentSecrets(target, current, stored.Items, p.request.Secrets)
+		stored.Items = project.MergeOwnItems(stored.Items, secrets, false)
 	}
 	if differs && !(stateful && p.request.KeepStateful) {
 		if p.request.KeepImpossible && p.hasFailed(ctx, target) {
@@ -265,6 +274,11 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 	}
 	if liveChanged {
 		p.plan.items[target.ID] = live
+	} else if len(secrets) > 0 {
+		p.plan.items[target.ID] = secrets
+	}
+	if names := project.RevertedValues(target, current, stored.Items); len(names) > 0 {
+		p.plan.Values[target.ID] = names
 	}
 	p.targets[target.ID] = target
 	if p.plan.record.RestoreJob(target, current, stored.Items); !differs {
@@ -307,28 +321,21 @@ func (e *Engine) hasFailed(ctx context.Context, job *cluster.Job) bool {
 	})
 }
 
-// runsOnlyOnce reports whether the job is that of a Kubernetes Job, which only new manifests run again.
-func runsOnlyOnce(job *cluster.Job) bool {
-	return job.IsBatch() && !job.IsTemplate() && job.Meta[cluster.MetaKubeObject] != ""
-}
-
 // findObstacle returns why an earlier version can no longer run, or "". stored is the job's variable.
 func (p *rollbackPlanner) findObstacle(ctx context.Context, job *cluster.Job, stored map[string]string) (string, error) {
-	for _, key := range project.UsedItems(job) {
-		if _, exists := stored[key]; !exists {
-			return "the secret values of its earlier version are no longer stored", nil
+	needed := p.record.PushedImagesOf(job)
+	if len(needed) > 0 && p.pushed == nil {
+		var err error
+		if p.pushed, _, err = p.client.ImageList(ctx, p.query()); err != nil {
+			return "", fmt.Errorf("list images: %w", err)
 		}
 	}
-	for _, image := range p.pushedImagesOf(job) {
-		if p.pushed == nil {
-			var err error
-			if p.pushed, _, err = p.client.ImageList(ctx, p.query()); err != nil {
-				return "", fmt.Errorf("list images: %w", err)
-			}
-		}
-		if found := findImage(p.pushed, image.Reference); found == nil || image.Content != "" && image.Content != found.ID {
-			return fmt.Sprintf("the image %s of its earlier version is no longer stored", image.Reference), nil
-		}
+	image := project.MissingImage(needed, func(reference string) (string, bool) {
+		found := findImage(p.pushed, reference)
+		return cmp.Or(found, new(api.ImageListStub)).ID, found != nil
+	})
+	if obstacle := project.DescribeMissing(project.MissingValues(job, stored, true), image); obstacle != "" {
+		return obstacle, nil
 	}
 	dryRun, err := p.client.PlanJob(ctx, job, false)
 	if isRefusal(err) || p.request.KeepImpossible && isDenial(err) {
@@ -339,21 +346,6 @@ func (p *rollbackPlanner) findObstacle(ctx context.Context, job *cluster.Job, st
 			job.ID, p.namespaceArgument(), cluster.ShellWord(job.ID))
 	}
 	return "", err
-}
-
-// pushedImagesOf returns the images of a job that only the cluster has, including those of its files.
-func (e *Engine) pushedImagesOf(job *cluster.Job) (images []project.Image) {
-	for _, t := range project.Tasks(job) {
-		if image := project.TaskImage(t); image.Content != "" || e.record.IsBuilt(image.Reference) {
-			images = append(images, image)
-		}
-		for _, artifact := range t.Artifacts {
-			if name, pushed := artifact.ImageName(); pushed {
-				images = append(images, project.Image{Reference: name})
-			}
-		}
-	}
-	return images
 }
 
 // keepDependencies does not stop the new jobs that a kept one depends on.
@@ -392,7 +384,7 @@ func (p *rollbackPlanner) restorePins(ctx context.Context) error {
 				restored[name] = image
 			}
 		}
-		for _, image := range p.pushedImagesOf(p.targets[id]) {
+		for _, image := range p.record.PushedImagesOf(p.targets[id]) {
 			if slices.Contains(record.Pushed, image.Reference) && slices.Contains(p.plan.Jobs, id) {
 				record.NotePushed(image.Reference)
 			}
@@ -485,7 +477,7 @@ func (e *Engine) writeLiveItems(ctx context.Context, all LiveItems) error {
 			err = writeItems(ctx, e.client, v, project.MergeOwnItems(v.Items, all[id], false), nil)
 		}
 		if err != nil {
-			return fmt.Errorf("restore the mounted files of job %q: %w", id, err)
+			return fmt.Errorf("restore the values of job %q: %w", id, err)
 		}
 	}
 	return nil

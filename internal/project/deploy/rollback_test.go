@@ -42,7 +42,6 @@ func (f *fixture) rollBack(request RollbackRequest) *Rollback {
 	return plan
 }
 
-// upDetached leaves the secret values of the previous versions stored.
 func (f *fixture) upDetached(request project.Request) {
 	f.t.Helper()
 	r := f.newRun()
@@ -106,7 +105,11 @@ func TestSecretVersionIsNotReusedAfterRollback(t *testing.T) {
 
 func TestRollbackRefusesVersionThatCannotRun(t *testing.T) {
 	for want, change := range map[string]func(*fixture){
-		"secret values": func(f *fixture) { f.write(".env", "DB=hunter1\nWEB=hunter3") },
+		"the earlier value of TOKEN is no longer stored": func(f *fixture) {
+			f.write(".env", "DB=hunter1\nWEB=hunter3")
+			f.must(f.newRun().up())
+			delete(f.variables[project.VariablePath("shop-web")].Items, "TOKEN")
+		},
 		"image shop-web:build-1": func(f *fixture) {
 			f.write("web/source", "2")
 			defer delete(f.images, cluster.QualifyImageName("shop-web:build-1"))

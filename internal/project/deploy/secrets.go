@@ -50,8 +50,7 @@ func (t *translation) readSecrets(ctx context.Context, j *selectedJob) (err erro
 	return t.report(problems...)
 }
 
-// items returns the content for the job's variable. Items that the job no longer has are removed only
-// with prune, because its previous version needs them until it is replaced.
+// items returns the content for the job's variable. With prune, it leaves out the items of other versions.
 func (j *selectedJob) items(prune bool) map[string]string {
 	own := map[string]string{}
 	for key, item := range j.Items {
@@ -64,9 +63,54 @@ func (j *selectedJob) items(prune bool) map[string]string {
 	return project.MergeOwnItems(j.stored.Items, own, prune)
 }
 
-func (e *Engine) storeSecrets(ctx context.Context, j *selectedJob, prune bool) error {
-	if err := writeItems(ctx, e.client, j.stored, j.items(prune), nil); err != nil {
+// hasEarlierItems reports whether the job's variable has items of other versions.
+func (j *selectedJob) hasEarlierItems() bool { return !maps.Equal(j.items(true), j.items(false)) }
+
+// storeSecrets adds the job's values to its variable. It drops those of earlier versions that are
+// beyond the limits, so that they are also bounded if no deployment waits for its services.
+func (e *Engine) storeSecrets(ctx context.Context, j *selectedJob) (err error) {
+	var history project.JobHistory
+	if j.hasEarlierItems() {
+		history, err = e.readHistory(ctx, j.ID)
+	}
+	if err == nil {
+		err = writeItems(ctx, e.client, j.stored, history.KeepItems(j.stored.Items, j.items(true)), nil)
+	}
+	if err != nil {
 		return fmt.Errorf("store the secrets of service %q: %w", j.Services[0], err)
+	}
+	return nil
+}
+
+// settledItems returns the content for the variable of a job whose deployment has succeeded. If another
+// command has changed the job meanwhile, that is what the variable has.
+func (e *Engine) settledItems(ctx context.Context, j *selectedJob) (map[string]string, error) {
+	versions, _, err := e.client.JobVersions(ctx, j.ID, e.query())
+	if err != nil && !isNotFound(err) {
+		return nil, fmt.Errorf("read the versions of job %q: %w", j.ID, err)
+	}
+	if len(versions) == 0 || !slices.Equal(project.UsedItems(versions[0]), project.UsedItems(j.spec)) || len(j.ChangedItems(j.stored.Items)) > 0 {
+		return j.stored.Items, nil
+	}
+	items := j.items(false)
+	for _, v := range versions {
+		for key, value := range project.CurrentSecrets(v, versions[0], items, nil) {
+			if _, kept := items[key]; kept {
+				items[key] = value
+			}
+		}
+	}
+	return project.SettledHistory(versions).KeepItems(items, j.items(true)), nil
+}
+
+// pruneSecrets removes the values that no kept version of a healthy job uses.
+func (e *Engine) pruneSecrets(ctx context.Context, j *selectedJob) error {
+	items, err := e.settledItems(ctx, j)
+	if err == nil {
+		err = writeItems(ctx, e.client, j.stored, items, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("remove the earlier secrets of service %q: %w", j.Services[0], err)
 	}
 	return nil
 }

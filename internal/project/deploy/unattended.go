@@ -135,7 +135,7 @@ func exclusiveResources(job *cluster.Job) (names []string) {
 }
 
 // Cleanup completes a plan that was applied with ApplyOptions.DeferCleanup: it removes the orphans, and
-// the secret values and images that no later rollback needs; see project.ItemsForRollback. plan is that of the
+// the secret values and images that no later rollback needs; see project.JobHistory. plan is that of the
 // event Planned. It skips the jobs that have changed since.
 func (e *Engine) Cleanup(ctx context.Context, in Input, plan *project.Plan) error {
 	if !plan.Prune && len(plan.Remove) == 0 && !slices.ContainsFunc(plan.Jobs, func(j project.JobStep) bool { return j.PruneSecrets }) {
@@ -143,7 +143,7 @@ func (e *Engine) Cleanup(ctx context.Context, in Input, plan *project.Plan) erro
 	}
 	a := e.newApplier(in, plan, ApplyOptions{})
 	return e.withLock(ctx, func(ctx context.Context) error {
-		return runSteps(ctx, a.removeUnchangedOrphans, a.pruneSecrets, a.LoadJobs, a.prune)
+		return runSteps(ctx, a.removeUnchangedOrphans, a.pruneAllSecrets, a.prune)
 	})
 }
 
@@ -157,7 +157,7 @@ func (a *applier) removeUnchangedOrphans(ctx context.Context) error {
 	return a.stopInOrder(ctx, ids, true)
 }
 
-func (a *applier) pruneSecrets(ctx context.Context) error {
+func (a *applier) pruneAllSecrets(ctx context.Context) error {
 	if err := a.translate(a.record); err != nil {
 		return err
 	}
@@ -165,23 +165,14 @@ func (a *applier) pruneSecrets(ctx context.Context) error {
 		if !slices.ContainsFunc(a.plan.Jobs, func(step project.JobStep) bool { return step.ID == j.ID && step.PruneSecrets }) {
 			continue
 		}
-		if err := a.pruneSecretsOf(ctx, j); err != nil && !isNotFound(err) {
-			return fmt.Errorf("remove the earlier secrets of service %q: %w", j.Services[0], err)
+		if err := a.readSecrets(ctx, j); err != nil {
+			return err
+		}
+		if err := a.pruneSecrets(ctx, j); err != nil {
+			return err
 		}
 	}
 	return nil
-}
-
-func (a *applier) pruneSecretsOf(ctx context.Context, j *selectedJob) error {
-	versions, _, err := a.client.JobVersions(ctx, j.ID, a.query())
-	if err == nil {
-		err = a.readSecrets(ctx, j)
-	}
-	if err != nil || len(versions) == 0 || !slices.Equal(project.UsedItems(versions[0]), project.UsedItems(j.spec)) || len(j.ChangedItems(j.stored.Items)) > 0 {
-		return err
-	}
-	current := j.items(true)
-	return writeItems(ctx, a.client, j.stored, project.MergeOwnItems(current, project.ItemsForRollback(j.stored.Items, current, versions), false), nil)
 }
 
 // LiveItems has, by job ID, the items of its variable that change without a new version of the job; see

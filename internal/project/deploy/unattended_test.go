@@ -11,7 +11,6 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
-	"github.com/cluster/cluster/server/api"
 )
 
 var unattended = project.Request{Unattended: true, KeepStateful: true}
@@ -116,27 +115,6 @@ func TestFailedSyncKeepsWhatRollbackNeeds(t *testing.T) {
 		f.write("compose.yaml", webOnly+"  broken: {image: app}\n")
 		f.mustSync(withPruning(unattended))
 		f.expect("job shop-broken: stopped=false", "!job shop-worker", "TOKEN.v2:hunter2")
-	})
-}
-
-func TestSyncKeepsTwoEarlierSetsOfSecrets(t *testing.T) {
-	simulate(t, func(t *testing.T, f *fixture) {
-		sync := func(value string) map[string]api.ProjectJobVersion {
-			f.write("compose.yaml", webOnly, ".env", "WEB="+value)
-			f.mustSync(unattended)
-			return f.versions()
-		}
-		sync("hunter1")
-		second := sync("hunter2")
-		sync("hunter3")
-		sync("hunter4")
-		f.expect(`map\[TOKEN.v1:hunter2 TOKEN.v2:hunter3 TOKEN.v3:hunter4 compose/items:TOKEN.v1 TOKEN.v2 TOKEN.v3\]`)
-		f.rollBack(RollbackRequest{Jobs: second})
-		f.expect(`current=true secrets=\["hunter2"\]`)
-
-		sync(strings.Repeat("x", cluster.MaxVariableSize/3))
-		sync("hunter5")
-		f.expect("!xxx")
 	})
 }
 

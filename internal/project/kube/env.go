@@ -4,6 +4,7 @@ package kube
 
 import (
 	"cmp"
+	"encoding/base64"
 	"maps"
 	"math"
 	"slices"
@@ -29,17 +30,39 @@ var itemKey = lazy.Regexp(`^\w[\w-]*(\.\w[\w-]*)*$`)
 func dataItemKey(ref Ref, key string) string {
 	name := strings.ReplaceAll(ref.Name, ".", "__")
 	if ref.Kind == ConfigMap {
-		name = "configmap_" + name
+		name = project.ConfigMapItemPrefix + name
 	}
 	return name + "." + key
 }
 
+// itemName returns the key itself if a job can refer to it, and otherwise a hash.
+func itemName(key string) string {
+	if !itemKey().MatchString(key) || len(key) > 200 {
+		return "item_" + shortHash(key)
+	}
+	return key
+}
+
+// SecretItems returns the values of the Secrets among the objects as jobs store them, by item name; see
+// project.CurrentSecrets.
+func SecretItems(objects []*Object) map[string]string {
+	t, items := (&Source{Objects: objects}).newTranslator(project.Record{}), map[string]string{}
+	t.each(t.readData, Secret)
+	for ref, data := range t.data {
+		for key, value := range data {
+			name := itemName(dataItemKey(ref, key))
+			if !isText(value) {
+				value = base64.StdEncoding.EncodeToString([]byte(value))
+			}
+			items[name], items[project.LiveItemPrefix+name] = value, value
+		}
+	}
+	return items
+}
+
 // addItem stores a value in the job's variable, and returns its key.
 func (b *jobBuilder) addItem(key string, item project.Item) string {
-	if !itemKey().MatchString(key) || len(key) > 200 {
-		key = "item_" + shortHash(key)
-	}
-	if item.Live {
+	if key = itemName(key); item.Live {
 		key = project.LiveItemPrefix + key
 	} else if version := b.record.SecretVersions[b.job.ID]; version > 0 {
 		key += ".v" + strconv.Itoa(version)
@@ -66,7 +89,7 @@ func (t *taskBuilder) exact(value text) text {
 	for i, p := range value {
 		if !norm.NFC.IsNormalString(p.value) {
 			t.usesSecret = true
-			value[i] = reference("secret." + secretBlock + "." + t.addItem("text_"+shortHash(p.value), project.Item{Value: p.value, Literal: true}))[0]
+			value[i] = reference("secret." + secretBlock + "." + t.addItem(project.LiteralItemPrefix+shortHash(p.value), project.Item{Value: p.value, Literal: true}))[0]
 		}
 	}
 	return value

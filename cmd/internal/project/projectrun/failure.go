@@ -72,6 +72,7 @@ type recovery struct {
 	cause             string // why the run has failed
 	reverted, kept    []string
 	stateful, volumes []string // those of kept that can change data, and its cluster volumes
+	values            []string // the names of those that the rollback has reverted
 	warnings          []string
 	first             bool  // the project had no jobs before
 	err               error // of the rollback
@@ -164,6 +165,9 @@ func (r *run) rollBack(ctx context.Context, result *recovery) (err error) {
 			restored := slices.DeleteFunc(plan.Restored, func(id string) bool { return !slices.Contains(r.changed, id) })
 			result.reverted = slices.Compact(slices.Sorted(slices.Values(slices.Concat(result.reverted, plan.Jobs, restored))))
 			result.kept, result.warnings = plan.Kept, plan.Warnings
+			for _, names := range plan.Values {
+				result.values = slices.Compact(slices.Sorted(slices.Values(slices.Concat(result.values, names))))
+			}
 			err = r.engine.RollBack(ctx, plan, deploy.ApplyOptions{Timeout: r.timeout()})
 		} else if len(result.reverted) == 0 {
 			result.kept = r.changed
@@ -201,6 +205,9 @@ func (r *run) advice(result recovery) (lines []string) {
 	}
 	if len(result.reverted) > 0 {
 		add("Rolled back: %s.", strings.Join(result.reverted, ", "))
+	}
+	if len(result.values) > 0 {
+		add("Reverted values: %s.", strings.Join(result.values, ", "))
 	}
 	for _, text := range result.warnings {
 		add("Warning: %s.", text)
