@@ -137,6 +137,8 @@ type JobVersions struct {
 	// Diffs compares each version with its predecessor, so it has one element fewer than Versions.
 	// With a base version, it compares that with each version. It is nil unless requested.
 	Diffs []*cluster.JobDiff
+	// Obstacles has, by version number, why a revert would be refused. It is set only with Diffs.
+	Obstacles map[uint64]string `json:",omitempty"`
 	Meta
 }
 

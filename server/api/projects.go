@@ -331,6 +331,9 @@ type ProjectRevision struct {
 	ImageUpdate bool                         `json:",omitempty"`
 	Jobs        map[string]ProjectJobVersion // by ID
 	Changed     []string                     `json:",omitempty"` // the jobs that differ from the previous revision
+	// Obstacle is why a rollback to the revision would be refused, or "". It is not stored, and servers up
+	// to 0.4.0 report none.
+	Obstacle string `json:",omitempty"`
 }
 
 // ProjectRevisionRequest is the body of ProjectRevisionCreate.
@@ -352,7 +355,9 @@ type ProjectChange struct {
 	// whose data it does not restore.
 	Revision int      `json:",omitempty"`
 	Stateful []string `json:",omitempty"`
-	Warnings []string `json:",omitempty"`
+	// Values has the names of the interpolated and secret values that a rollback reverts, by job ID.
+	Values   map[string][]string `json:",omitempty"`
+	Warnings []string            `json:",omitempty"`
 }
 
 // Projects lists the projects of q's namespace, which can be cluster.AllNamespaces. It fails with

@@ -201,13 +201,14 @@ func endpointsOf(job *cluster.Job, registered []cluster.ServiceRegistration) (al
 
 // versionRow is a job version with its changes.
 type versionRow struct {
-	Number  uint64
-	At      int64
-	Tag     string
-	Stable  bool
-	Newest  bool
-	Changes []diffRow
-	Back    []diffRow // what reverting to it would change
+	Number   uint64
+	At       int64
+	Tag      string
+	Stable   bool
+	Newest   bool
+	Changes  []diffRow
+	Back     []diffRow // what reverting to it would change
+	Obstacle string    // why it cannot be reverted to, or ""
 }
 
 // diffRow is one value that differs between two versions.
@@ -381,7 +382,7 @@ func (p *jobPage) addAllocs(allocs []api.AllocListStub) {
 
 func (p *jobPage) addVersions(known, back api.JobVersions) {
 	for i, j := range known.Versions {
-		one := versionRow{Number: j.Version, At: j.SubmitTime, Stable: j.Stable, Newest: i == 0}
+		one := versionRow{Number: j.Version, At: j.SubmitTime, Stable: j.Stable, Newest: i == 0, Obstacle: known.Obstacles[j.Version]}
 		if j.VersionTag != nil {
 			one.Tag = j.VersionTag.Name
 		}

@@ -48,6 +48,9 @@ func TestProjectPageOffersWhatApplies(t *testing.T) {
 		}, []string{"Drop it?", "!Sync…", "!Remove", "!Roll back", "!Settings", "!Confirm and apply"}},
 		"stopped": {func(_ *testUI, p *api.Project) { p.Paused, p.Services[0].Health = true, api.ProjectStopped }, []string{">Start<", "Resume", "!Stop…"}},
 		"drift":   {func(_ *testUI, p *api.Project) { p.Services[0].Drift = api.DriftEdited }, []string{"Drift: edited", "rollback?revision=2"}},
+		"impossible rollback": {func(w *testUI, _ *api.Project) {
+			w.respond(api.ProjectRevisionsList, []api.ProjectRevision{{Number: 3}, {Number: 2}, {Number: 1, Obstacle: "its image is gone"}})
+		}, []string{"its image is gone", "rollback?revision=2", "!rollback?revision=1"}},
 		"waiting": {func(_ *testUI, p *api.Project) { p.Runs = []api.ProjectRun{waiting} }, []string{"Drop it?", `action="` + shopPage + `/runs/r1"`}},
 		"superseded": {func(_ *testUI, p *api.Project) {
 			p.Runs = []api.ProjectRun{{ID: "r2", Kind: api.RunSync, ProjectRunResult: api.ProjectRunResult{State: api.RunRunning}}, waiting}
@@ -136,9 +139,19 @@ func TestProjectKeepsItsSettingsIfItsJobsCannotBeRemoved(t *testing.T) {
 
 func TestRollbackSaysThatDataIsNotRestored(t *testing.T) {
 	w, _ := newProjectUI(t)
-	w.respond(api.ProjectRollback, api.ProjectChange{Revision: 1, Jobs: []string{"shop-web", "shop-db"}, Stateful: []string{"shop-db"}})
-	w.expect(w.get(shopPage+"/rollback?revision=1"), http.StatusOK, "does not restore data", "write to a volume: <b>shop-db</b>", `name="revision" value="1"`)
+	w.respond(api.ProjectRollback, api.ProjectChange{Revision: 1, Jobs: []string{"shop-web", "shop-db"}, Stateful: []string{"shop-db"},
+		Values: map[string][]string{"shop-web": {"TOKEN", "TZ"}}})
+	w.expect(w.get(shopPage+"/rollback?revision=1"), http.StatusOK, "TOKEN, TZ", "does not restore data", "write to a volume: <b>shop-db</b>", `name="revision" value="1"`)
 	w.expectSent(api.ProjectRollback, "shop", `namespace=prod {"Revision":1,"DryRun":true}`)
+}
+
+func TestImpossibleRevertIsNotOffered(t *testing.T) {
+	w := newTestUI(t)
+	w.populate()
+	w.allow(api.SubmitJob)
+	w.responses["GET "+api.JobVersionsList.URL("x")] = api.JobVersions{Versions: []*cluster.Job{{Version: 3}, {Version: 2}, {Version: 1}},
+		Obstacles: map[uint64]string{1: "its image is gone"}}
+	w.expect(w.get("/ui/jobs/x@default"), http.StatusOK, "image is gone", "Revert to version 2", "!Revert to version 1")
 }
 
 func TestRefusedRollbackOffersTheStoredSource(t *testing.T) {

@@ -36,7 +36,7 @@ func (h *apiHandler) jobEndpoints() map[api.Route]endpoint {
 		api.JobRead:           {read: readJob, run: aboutNamespace},
 		api.JobDeregister:     {write: h.deregisterJob, audit: "stop job", run: aboutJob},
 		api.JobEvaluate:       {write: h.evaluateJob, audit: "evaluate job"},
-		api.JobVersionsList:   {read: listJobVersions, run: aboutNamespace},
+		api.JobVersionsList:   {read: h.listJobVersions, run: aboutNamespace},
 		api.JobAllocsList:     {read: listJobAllocs, run: aboutNamespace},
 		api.JobEvalsList:      {read: listJobEvals, run: aboutNamespace},
 		api.JobDeploysList:    {read: listJobDeployments, run: aboutNamespace},

@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/text/bytesize"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -69,6 +70,9 @@ func (h *apiHandler) revertJob(r *request) (writeResult, error) {
 		old := sn.JobVersion(r.namespace, r.arg, req.JobVersion)
 		if old == nil {
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "job %q in namespace %q at version %d not found", job.ID, job.Namespace, req.JobVersion)
+		}
+		if obstacle := projects.RevertObstacles(sn, h.variables.keys.Open, job)[old.Version]; obstacle != "" {
+			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "revert job %q to version %d: %s", job.ID, old.Version, obstacle)
 		}
 		return h.registerVersion(r, job, old, sn.Submission(r.namespace, r.arg, req.JobVersion))
 	})

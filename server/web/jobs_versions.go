@@ -9,10 +9,11 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/state"
 )
 
-func listJobVersions(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *apiHandler) listJobVersions(r *request, sn *state.Snapshot) (readResult, error) {
 	diffs, err := r.boolParam("diffs")
 	if err != nil {
 		return readResult{}, err
@@ -32,7 +33,8 @@ func listJobVersions(r *request, sn *state.Snapshot) (readResult, error) {
 		return readResult{}, err
 	}
 	return readResult{[]state.Key{key}, func(meta api.Meta) (any, error) {
-		return jobVersionsViewOf(api.JobVersions{Versions: versions, Diffs: versionDiffs(versions, base), Meta: meta}), nil
+		return jobVersionsViewOf(api.JobVersions{Versions: versions, Diffs: versionDiffs(versions, base),
+			Obstacles: projects.RevertObstacles(sn, h.variables.keys.Open, versions[0]), Meta: meta}), nil
 	}}, nil
 }
 

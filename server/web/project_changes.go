@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -58,7 +59,7 @@ func (h *projectHandler) openProjectChange(r *request) (*projectChange, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &projectChange{ProjectChange: api.ProjectChange{Jobs: []string{}}, client: client, query: api.Query{Namespace: r.namespace}}
+	c := &projectChange{ProjectChange: api.ProjectChange{Jobs: []string{}, Values: map[string][]string{}}, client: client, query: api.Query{Namespace: r.namespace}}
 	p, meta, err := client.Project(r.Context(), r.arg, c.query)
 	if err != nil {
 		return nil, err
@@ -132,6 +133,10 @@ func (h *projectHandler) selectJobs(r *request, engine *deploy.Engine, matches f
 	})
 }
 
+func (h *projectHandler) hasKubeJobs(r *request, engine *deploy.Engine) bool {
+	return len(h.selectJobs(r, engine, func(j *cluster.Job) bool { return j.Meta[cluster.MetaKubeObject] != "" })) > 0
+}
+
 func (h *projectHandler) stopProject(r *request) (any, error) {
 	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
 		// A job that has completed would run again when the project starts.
@@ -176,15 +181,22 @@ func (h *projectHandler) rollBackProject(r *request) (any, error) {
 				return err
 			}
 		}
+		request := deploy.RollbackRequest{Jobs: target.Jobs}
+		if h.hasKubeJobs(r, engine) {
+			if request.Secrets, err = c.readSecrets(r.Context()); err != nil {
+				return err
+			}
+		}
 		var plan *deploy.Rollback
 		err = deploy.RetryStale(func() (err error) {
-			if plan, err = engine.PlanRollback(r.Context(), deploy.RollbackRequest{Jobs: target.Jobs}); err != nil || req.DryRun {
+			if plan, err = engine.PlanRollback(r.Context(), request); err != nil || req.DryRun {
 				return err
 			}
 			return engine.RollBack(r.Context(), plan, deploy.ApplyOptions{Detach: true, Timeout: projectChangeTimeout})
 		})
 		if err == nil {
 			c.Jobs, c.Stateful, c.Warnings = append(c.Jobs, plan.Jobs...), append(c.Stateful, plan.Stateful...), append(c.Warnings, plan.Warnings...)
+			maps.Copy(c.Values, plan.Values)
 		}
 		return err
 	})
@@ -200,10 +212,19 @@ func (h *projectHandler) rollBackProject(r *request) (any, error) {
 	return c.ProjectChange, err
 }
 
+// readSecrets returns the values of the namespace's Kubernetes Secrets that the caller may read.
+func (c *projectChange) readSecrets(ctx context.Context) (map[string]string, error) {
+	secrets, err := kubedeploy.NewStore(c.client, c.query.Namespace).List(ctx, kube.Secret)
+	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden {
+		return nil, err
+	}
+	return kube.SecretItems(secrets), nil
+}
+
 func (h *projectHandler) downProject(r *request) (any, error) {
 	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
 		c.Jobs = append(c.Jobs, engine.JobIDs()...)
-		if len(h.selectJobs(r, engine, func(j *cluster.Job) bool { return j.Meta[cluster.MetaKubeObject] != "" })) > 0 {
+		if h.hasKubeJobs(r, engine) {
 			return c.deleteKubeObjects(r.Context(), r.project())
 		}
 		return removeAllJobs(r.Context(), engine)

@@ -41,7 +41,7 @@ func (h *projectHandler) endpoints() map[api.Route]endpoint {
 		api.ProjectResume:         {write: h.pauseProject, audit: "resume project"},
 		api.ProjectCheck:          {write: h.checkProject, unaudited: true},
 		api.ProjectWebhook:        {write: h.receiveProjectWebhook, unaudited: true},
-		api.ProjectRevisionsList:  {read: listProjectRevisions},
+		api.ProjectRevisionsList:  {read: h.listProjectRevisions},
 		api.ProjectRevisionCreate: {write: h.createProjectRevision, unaudited: true},
 		api.ProjectUploadRead:     {read: h.readProjectUpload},
 		api.ProjectRunCreate:      {write: h.createProjectRun, audit: "deploy project"},
@@ -293,12 +293,9 @@ func (h *projectHandler) receiveProjectWebhook(r *request) (writeResult, error) 
 	return writeResult{value: noBody{}}, nil
 }
 
-func listProjectRevisions(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *projectHandler) listProjectRevisions(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{projects.WatchKeys(), func(api.Meta) (any, error) {
-		all := []api.ProjectRevision{}
-		for _, revision := range projects.ReadHistory(sn, r.project()).Revisions {
-			all = append(all, revision.ProjectRevision)
-		}
+		all := projects.Revisions(sn, h.variables.keys.Open, r.project())
 		if len(all) == 0 && !projects.Exists(sn, r.project()) && len(projects.Jobs(sn, r.project())) == 0 {
 			return nil, r.projectNotFound()
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-const maxRevisions = 10
+const maxRevisions = project.KeptRevisions
 
 // History is the value of a key with metakey.ProjectHistoryPrefix.
 type History struct {
@@ -77,12 +77,14 @@ func isMember(job *cluster.Job) bool {
 	return syncjob.ProjectOf(job) != "" && job.ParentID == "" && job.Meta[cluster.MetaComposeOneOff] == ""
 }
 
+func keyOf(job *cluster.Job) Key { return Key{job.Namespace, syncjob.ProjectOf(job)} }
+
 // JobsByProject returns the jobs of all projects in a namespace, which can be cluster.AllNamespaces.
 func JobsByProject(sn *state.Snapshot, namespace string) map[Key][]*cluster.Job {
 	all := map[Key][]*cluster.Job{}
 	for job := range sn.Jobs(namespace, "") {
 		if isMember(job) {
-			key := Key{job.Namespace, syncjob.ProjectOf(job)}
+			key := keyOf(job)
 			all[key] = append(all[key], job)
 		}
 	}

@@ -4,6 +4,8 @@ package projectcmd
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -77,7 +79,8 @@ func rollbackCommand(app *cli.App) *cli.Command {
 		Name: "rollback", Short: "revert a project's jobs to an earlier revision", Args: "NAME [REVISION]", MinArgs: 1, MaxArgs: 2,
 		Long: "Without REVISION, it reverts to the last one that differs from what runs. A rollback does not restore\n" +
 			"data: an older version of a service may not read a volume that a newer one has migrated. The commit\n" +
-			"that was rolled back is not deployed again before `cluster project sync`; the next commit is.\n\n" + exitHelp,
+			"that was rolled back is not deployed again before `cluster project sync`; the next commit is.\n\n" +
+			"It also reverts interpolated and secret values, and prints their names. Kubernetes Secrets stay current.\n\n" + exitHelp,
 		Example: "cluster project rollback shop\ncluster project rollback -dry-run shop 3",
 		Flags:   []cli.Flag{&cli.BoolFlag{Name: "dry-run", Usage: "show the jobs that would change, and change nothing"}, detachFlag(), projectcli.YesFlag()},
 	}, rollBack)
@@ -96,6 +99,9 @@ func rollBack(s *session) (err error) {
 	}
 	if err := s.printChange(plan, nil, fmt.Sprintf("A rollback to revision %d changes", plan.Revision), "already runs that revision"); err != nil || len(plan.Jobs) == 0 {
 		return err
+	}
+	for _, id := range slices.Sorted(maps.Keys(plan.Values)) {
+		s.Out.Line("It reverts these values of %s: %s", termfmt.OneLine(id), termfmt.OneLine(strings.Join(plan.Values[id], ", ")))
 	}
 	s.Out.Line("A rollback does not restore data.")
 	if len(plan.Stateful) > 0 {

@@ -274,6 +274,11 @@ func historyCommand(app *cli.App) *cli.Command {
 			rows = append(rows, []string{strconv.Itoa(r.Number), s.Out.Since(r.Time), r.By, orDash(strings.Join(r.Changed, ",")), source})
 		}
 		s.Out.Table(rows)
+		for _, r := range revisions {
+			if r.Obstacle != "" {
+				s.Out.Line("Revision %d cannot be restored: %s", r.Number, termfmt.OneLine(r.Obstacle))
+			}
+		}
 		return nil
 	})
 }
