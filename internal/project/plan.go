@@ -243,6 +243,8 @@ type Removal struct {
 	Deleted []string `json:",omitempty"`
 	// AnonymousOf lists the jobs whose anonymous volumes are deleted.
 	AnonymousOf []string `json:",omitempty"`
+	// Forget also deletes the record, unless a job remains or the record still locates data.
+	Forget bool `json:",omitempty"`
 }
 
 // Digest identifies a text that has no secrets.

@@ -232,6 +232,17 @@ func (r *Record) ForgetVolume(name string) {
 	maps.DeleteFunc(r.Paths, func(_ string, p Path) bool { return p.Volume == name })
 }
 
+// LocatesData reports whether the record knows where data is, or may be: in volumes, in host paths, or on
+// the devices of a node.
+func (r Record) LocatesData() bool {
+	inPaths := slices.ContainsFunc(slices.Collect(maps.Values(r.Paths)), func(p Path) bool { return p.Storage != Shipped })
+	return inPaths || !r.Node.IsZero() ||
+		len(r.Volumes)+len(r.Directories)+len(r.Shared)+len(r.Imports)+len(r.EngineVolumes)+len(r.Pins)+len(r.FeatureLevels) > 0
+}
+
+// HasLeftovers reports whether the record lists secrets, routes or images that a removal has yet to delete.
+func (r Record) HasLeftovers() bool { return len(r.WithSecrets)+len(r.Routes)+len(r.Pushed) > 0 }
+
 // UnusedDirectories returns the registered volumes in which no path stays any longer, sorted.
 func (r Record) UnusedDirectories() []string {
 	unused := maps.Clone(r.Directories)

@@ -22,7 +22,7 @@ type DownRequest struct {
 	Jobs     []string       // IDs; none means the whole project
 	KeepJobs []string
 	// Volumes also deletes the volumes that the project created, except for KeepVolumes and those that a
-	// remaining job uses.
+	// remaining job uses. The record goes with the last of them; see project.Removal.Forget.
 	Volumes     bool
 	KeepVolumes []string
 }
@@ -76,6 +76,7 @@ func (e *Engine) PlanDown(ctx context.Context, r DownRequest) (*project.Removal,
 	if !r.Volumes {
 		return plan, nil
 	}
+	plan.Forget = true
 	anonymous, err := e.planAnonymousDeletion(ctx, plan, len(r.Jobs) == 0)
 	if err != nil {
 		return nil, err
@@ -226,7 +227,19 @@ func (e *Engine) remove(ctx context.Context, plan *project.Removal) (err error) 
 		}
 		err = errors.Join(err, e.forgetVolume(ctx, name))
 	}
-	return errors.Join(err, e.pruneLocked(ctx, 0))
+	if err = errors.Join(err, e.pruneLocked(ctx, 0)); err != nil || !plan.Forget {
+		return err
+	}
+	return e.forgetProject(ctx)
+}
+
+// forgetProject empties a record that nothing needs any longer. Releasing the lock then deletes it.
+func (e *Engine) forgetProject(ctx context.Context) error {
+	if err := e.LoadJobs(ctx); err != nil || len(e.JobIDs()) > 0 || e.record.LocatesData() || e.record.HasLeftovers() {
+		return err
+	}
+	e.record = project.Record{}.Clone()
+	return e.saveRecord(ctx)
 }
 
 // forgetVolume removes the variable of a deleted volume, and its entries in the record.

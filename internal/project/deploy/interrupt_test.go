@@ -67,7 +67,7 @@ var interruptScenarios = map[string]interruptScenario{
 	"down": {edited(), downWith(DownRequest{}),
 		[]string{`!job |image |hunter`, `rows:seed\+row `, `volume shop_data`}},
 	"down with volumes": {edited(), downWith(DownRequest{Volumes: true}),
-		[]string{`!job |image |hunter|shop_|compose/shop/`}},
+		[]string{`!job |image |hunter|shop_|compose/shop`}},
 }
 
 // canceledScenarios are also ended as by Ctrl-C, which differs from a kill only in releasing the lock.

@@ -149,7 +149,9 @@ func (d *Deployer) planRemovals(ctx context.Context, n *Namespace, volumes volum
 		})
 		own := engine.Record().Volumes
 		r.request.KeepVolumes = slices.DeleteFunc(slices.Clone(own), func(volume string) bool { return volumes != nil && volumes(n.Name, name, volume) })
-		if r.request.Volumes = len(r.request.KeepVolumes) < len(own); len(removed[name]) == 0 && !r.request.Volumes {
+		// With the volumes, the record of a project that has none goes too.
+		r.request.Volumes = len(r.request.KeepVolumes) < len(own) || volumes != nil && len(own) == 0 && len(removed[name]) > 0
+		if len(removed[name]) == 0 && !r.request.Volumes {
 			continue
 		}
 		var err error
