@@ -23,8 +23,8 @@ import (
 
 // Handler serves the routes that only this node can handle: /v1/client/stats, /v1/client/history,
 // /v1/client/metadata, /v1/client/allowance/…, /v1/client/gc, /v1/client/fs/…, /v1/client/volume/:id,
-// /v1/client/anonymous-volume/:id and /v1/client/allocation/:id/… It neither authenticates nor
-// forwards: the caller must do both.
+// /v1/client/volume-size/:id, /v1/client/anonymous-volume/:id and /v1/client/allocation/:id/… It neither
+// authenticates nor forwards: the caller must do both.
 func (n *Node) Handler() http.Handler {
 	mux := http.NewServeMux()
 	const get, put, anyMethod = "GET", "PUT POST", ""
@@ -37,6 +37,7 @@ func (n *Node) Handler() http.Handler {
 	mux.Handle("/v1/client/metadata", handleRoute("GET "+put, n.serveMeta))
 	mux.Handle("/v1/client/allowance/{namespace}", handleRoute(put+" DELETE", n.serveAllowance))
 	mux.Handle("/v1/client/anonymous-volume/{id}", handleRoute("DELETE", n.serveAnonymousVolumeDelete))
+	mux.Handle("/v1/client/volume-size/{id}", handleRoute(get, n.serveVolumeSize))
 	mux.Handle("/v1/client/gc", handleRoute(anyMethod, func(w http.ResponseWriter, r *http.Request) error {
 		if err := n.gcAll(); err != nil {
 			return err

@@ -56,6 +56,7 @@ type ImagePushResponse struct {
 	NodeName string
 	Have     []int64  // bytes received of each part
 	Older    []string `json:",omitempty"` // jobs that keep running the previous image until they restart
+	Removed  string   `json:",omitempty"` // the unused tag that has made room for this one
 }
 
 // SelfImagesResponse lists the images that a node must store.

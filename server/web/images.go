@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/unused"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -103,7 +104,13 @@ func (h *apiHandler) pushImage(r *request) (writeResult, error) {
 		if err != nil {
 			return writeResult{}, err
 		}
-		result, err := h.applySwap(r, swap)
+		swaps := []state.MetaSwap{swap}
+		// Without knowing what is in use, nothing is removed. The problem image-limit remains as a warning.
+		if old, _ := unused.ReplacedTag(sn, h.variables.keys.Open, &image); old != nil {
+			swaps, response.Removed = append(swaps, sn.DropImage(old.Namespace, old.Name)), old.ShortName()
+			r.auditObject(image.Namespace, image.Name+", replacing "+old.Name)
+		}
+		result, err := h.applySwap(r, swaps...)
 		response.Image = &image
 		return writeResult{response, result.Index}, err
 	})
@@ -144,7 +151,7 @@ func (h *apiHandler) chooseImageNode(ctx context.Context, sn *state.Snapshot, im
 		}
 	}
 	if count >= cluster.MaxImages && !known {
-		return target, nil, cluster.Errorf(cluster.CodeRejected, "push image %q: the limit of %d images is reached: remove some with `cluster image remove`", image.Name, count)
+		return target, nil, cluster.Errorf(cluster.CodeRejected, "push image %q: the limit of %d images is reached: remove some with `cluster prune` or `cluster image remove`", image.Name, count)
 	}
 	if !target.IsZero() {
 		return target, nil, nil
