@@ -28,6 +28,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/commands/notifycmd"
 	"github.com/cluster/cluster/cmd/internal/commands/operatorcmd"
 	"github.com/cluster/cluster/cmd/internal/commands/projectcmd"
+	"github.com/cluster/cluster/cmd/internal/commands/prunecmd"
 	"github.com/cluster/cluster/cmd/internal/commands/servicecmd"
 	"github.com/cluster/cluster/cmd/internal/commands/setupcmd"
 	"github.com/cluster/cluster/cmd/internal/commands/statuscmd"
@@ -84,6 +85,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 		storagecmd.Command(app),
 		backupcmd.Command(app),
 		imagecmd.Command(app),
+		prunecmd.Command(app, imagecmd.PruneLayers),
 		servicecmd.Command(app),
 		ingresscmd.Command(app),
 		evalcmd.Command(app),
@@ -117,7 +119,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 // commandGroups sorts the visible top-level commands by purpose, for `cluster -h` and the reference.
 var commandGroups = []cli.CommandGroup{
 	{Title: "Workload Commands", Names: []string{"job", "compose", "kube", "project", "alloc", "deployment", "eval", "wait"}},
-	{Title: "Data Commands", Names: []string{"var", "volume", "storage", "backup", "image"}},
+	{Title: "Data Commands", Names: []string{"var", "volume", "storage", "backup", "image", "prune"}},
 	{Title: "Networking Commands", Names: []string{"service", "ingress", "port-forward"}},
 	{Title: "Monitoring Commands", Names: []string{"status", "problems", "notify", "top", "events", "monitor", "doctor", "ui"}},
 	{Title: "Cluster Management Commands", Names: []string{"init", "agent", "join-token", "node", "server", "upgrade", "leave", "recover", "operator"}},

@@ -67,6 +67,7 @@ type ImagePusher struct {
 	progress     *ProgressBar
 	Sent         int64
 	OutdatedJobs []string // jobs that still run the tag's previous image
+	RemovedTag   string   // the unused tag that has made room for this one, or ""
 }
 
 // NewImagePusher returns a pusher for one image.
@@ -104,7 +105,7 @@ func (p *ImagePusher) run() (*cluster.PushedImage, error) {
 			resp, err = cli.RetryUnavailable(p.Ctx(), send)
 		}
 		if err != nil || resp.Image != nil {
-			p.OutdatedJobs = resp.Older
+			p.OutdatedJobs, p.RemovedTag = resp.Older, resp.Removed
 			return resp.Image, err
 		}
 		req.NodeID = resp.NodeID

@@ -233,6 +233,24 @@ func (e *Engine) remove(ctx context.Context, plan *project.Removal) (err error) 
 	return e.forgetProject(ctx)
 }
 
+// Forget deletes the record of a project that has no jobs and no data, with the images that it has pushed.
+// It refuses any other project.
+func (e *Engine) Forget(ctx context.Context) error {
+	plan, err := e.PlanDown(ctx, DownRequest{Volumes: true})
+	if err != nil {
+		return err
+	}
+	if len(plan.Jobs)+len(plan.Collected)+len(plan.Volumes)+len(plan.Confirmations) == 0 {
+		if err := e.Down(ctx, plan, nil); err != nil {
+			return err
+		}
+		if err := e.loadRecord(ctx); err != nil || e.variable.ModifyIndex == 0 {
+			return err
+		}
+	}
+	return cluster.Errorf(cluster.CodeRejected, "delete the record of %s: it has jobs or data, or the token may not delete variable %s", e.subject, e.path)
+}
+
 // forgetProject empties a record that nothing needs any longer. Releasing the lock then deletes it.
 func (e *Engine) forgetProject(ctx context.Context) error {
 	if err := e.LoadJobs(ctx); err != nil || len(e.JobIDs()) > 0 || e.record.LocatesData() || e.record.HasLeftovers() {

@@ -27,3 +27,32 @@ func TestRecordGoesWithTheLastData(t *testing.T) {
 		})
 	}
 }
+
+func TestForgetRemovesNoJobAndNoData(t *testing.T) {
+	const record = "variable compose/shop"
+	for name, c := range map[string]struct {
+		files   string
+		running bool
+		want    string
+	}{
+		"nothing left": {webOnly, false, "!" + record},
+		"a job":        {webOnly, true, "shop-web.*running"},
+		"a volume":     {dbOnly, false, "volume shop_data"},
+		"a host path":  {"services:\n  web: {image: app, volumes: ['/srv/media:/media']}\n", false, record},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, f *fixture) {
+				f.writeShop()
+				f.write("compose.yaml", c.files)
+				if f.must(f.newRun().up()); !c.running {
+					f.must(f.newRun().down(DownRequest{}))
+				}
+				r := f.newRun()
+				if err := r.Forget(r.ctx); (err == nil) != (name == "nothing left") {
+					t.Errorf("Forget: %v", err)
+				}
+				f.expect(c.want)
+			})
+		})
+	}
+}

@@ -91,6 +91,9 @@ func buildImage(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	for _, name := range result.RemovedTags {
+		warnOfRemovedTag(c, name)
+	}
 	built, verbose := &result.Image, !c.Bool("json") && !c.Bool("quiet")
 	if verbose {
 		c.Out.Line("Built %s in %.1fs: %s in %s, ID %.19s", strings.Join(c.StringSlice("tag"), ", "), c.App.Now().Sub(start).Seconds(),

@@ -49,6 +49,9 @@ func pushImage(c *cli.Context, client *api.Client) error {
 	if err != nil {
 		return err
 	}
+	if push.RemovedTag != "" {
+		warnOfRemovedTag(c, push.RemovedTag)
+	}
 	if !c.Bool("detach") {
 		stored = push.WaitForReplicas(stored)
 	}
@@ -74,6 +77,10 @@ func pushImage(c *cli.Context, client *api.Client) error {
 		c.Out.Warn("only one node stores the image, so it is lost if that node fails: it is replicated automatically once a second client is ready (see `cluster image list`)")
 	}
 	return nil
+}
+
+func warnOfRemovedTag(c *cli.Context, name string) {
+	c.Out.Warn("the repository has reached its limit of tags, so its oldest unused tag %s was removed", name)
 }
 
 func imageList(app *cli.App) *cli.Command {

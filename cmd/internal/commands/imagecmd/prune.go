@@ -24,7 +24,8 @@ func imagePrune(app *cli.App) *cli.Command {
 		Name: "prune", Short: "free the disk space of unused image data on all nodes",
 		Long: "Removes the layers and the build cache of replaced and removed images, in all namespaces. It keeps\n" +
 			"the images in `cluster image list`, and all data that a task, build, pull or push is using, so it\n" +
-			"does not ask for confirmation. The images of Docker Engine are not affected.\n\n" +
+			"does not ask for confirmation. The images of Docker Engine are not affected. To remove listed\n" +
+			"images that nothing uses, run `cluster prune`.\n\n" +
 			"Requires write access to nodes. Exits with 1 if a node cannot be pruned, unless that node is down.",
 		Example: "cluster image prune\ncluster image prune -all -node worker-1\ncluster image prune -json",
 		Flags: []cli.Flag{
@@ -123,19 +124,35 @@ func reportImageNodeErrors(c *cli.Context, action string, nodes []imageNodeOutpu
 	return nil
 }
 
-func pruneImages(c *cli.Context, client *api.Client) error {
-	nodes, err := onImageNodes(c, client, func(n *imageNodeOutput) error {
-		response, err := client.PruneImages(c.Ctx(), n.NodeID, c.Bool("all") || c.Bool("af"))
+func pruneNodes(c *cli.Context, client *api.Client, all bool) (out imagePruneOutput, err error) {
+	out.Nodes, err = onImageNodes(c, client, func(n *imageNodeOutput) error {
+		response, err := client.PruneImages(c.Ctx(), n.NodeID, all)
 		n.ImagePruneResponse = &response
 		return err
 	})
+	for _, n := range out.Nodes {
+		if n.Error == "" {
+			out.Reclaimed += n.Reclaimed
+		}
+	}
+	return out, err
+}
+
+// PruneLayers does what `cluster image prune` does, and prints only warnings. It returns the freed bytes.
+func PruneLayers(c *cli.Context, client *api.Client) (int64, error) {
+	out, err := pruneNodes(c, client, false)
+	return out.Reclaimed, errors.Join(err, reportImageNodeErrors(c, "prune images", out.Nodes))
+}
+
+func pruneImages(c *cli.Context, client *api.Client) error {
+	out, err := pruneNodes(c, client, c.Bool("all") || c.Bool("af"))
 	if err != nil {
 		return err
 	}
-	out, rows := imagePruneOutput{Nodes: nodes}, [][]string{{"Node", "Reclaimed"}}
-	for _, n := range nodes {
+	rows := [][]string{{"Node", "Reclaimed"}}
+	for _, n := range out.Nodes {
 		if n.Error == "" {
-			out.Reclaimed, rows = out.Reclaimed+n.Reclaimed, append(rows, []string{n.NodeName, termfmt.Bytes(n.Reclaimed)})
+			rows = append(rows, []string{n.NodeName, termfmt.Bytes(n.Reclaimed)})
 		}
 	}
 	if c.WantsStructured() {
@@ -144,7 +161,7 @@ func pruneImages(c *cli.Context, client *api.Client) error {
 		c.Out.Table(rows)
 		c.Out.Line("Total reclaimed space: %s", termfmt.Bytes(out.Reclaimed))
 	}
-	return errors.Join(err, reportImageNodeErrors(c, "prune images", nodes))
+	return errors.Join(err, reportImageNodeErrors(c, "prune images", out.Nodes))
 }
 
 func showImageUsage(c *cli.Context, client *api.Client) error {

@@ -36,6 +36,7 @@ type Result struct {
 	NodeName     string
 	Sent         int64    // bytes of the contexts
 	OutdatedJobs []string // jobs that keep running the previous image of a name
+	RemovedTags  []string // the unused tags that have made room for the new ones
 }
 
 const (
@@ -194,6 +195,9 @@ func (r *Runner) register(ctx context.Context, result *Result, built cluster.Pus
 			result.Image = *response.Image
 		}
 		result.OutdatedJobs = append(result.OutdatedJobs, response.Older...)
+		if response.Removed != "" {
+			result.RemovedTags = append(result.RemovedTags, response.Removed)
+		}
 	}
 	return nil
 }
