@@ -34,6 +34,7 @@ const (
 	ProblemRoutesUnreadable    ProblemCode = "routes-unreadable"
 	ProblemNodePort            ProblemCode = "node-port-unavailable"
 	ProblemStandbyImage        ProblemCode = "standby-image-missing"
+	ProblemImageLimit          ProblemCode = "image-limit"
 	ProblemVirtualIP           ProblemCode = "virtual-ip-unavailable"
 	ProblemResolverFailing     ProblemCode = "resolver-failing"
 	ProblemClockSkew           ProblemCode = "clock-skew"

@@ -52,6 +52,7 @@ func Find(in Input) []api.Problem {
 	f.findVolumesLeftBehind()
 	f.findJobProblems()
 	f.findProjectProblems()
+	f.findImageLimit()
 	f.findRouteOverlaps()
 	f.findRefusedRoutes()
 	f.findCertificateProblems()
