@@ -96,7 +96,7 @@ func (h *apiHandler) pushImage(r *request) (writeResult, error) {
 		if before == nil || before.ID != image.ID {
 			response.Older = jobsRunningImage(r, sn, &image)
 		}
-		image.PushTime = time.Now().UnixNano()
+		image.PushTime = h.Core.Time().UnixNano()
 		if have != nil {
 			image.Holders = []cluster.ImageHolder{{NodeID: target, Whole: true}}
 		}

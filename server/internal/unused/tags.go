@@ -3,6 +3,8 @@
 package unused
 
 import (
+	"strings"
+
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
@@ -12,7 +14,8 @@ import (
 const MaxTags = 100
 
 // ReplacedTag returns the image that makes room for a pushed one, or nil. It is at most one, so that no
-// push empties a repository that has grown large under an older version.
+// push empties a repository that has grown large under an older version. A tag without a digit, such as
+// "stable", is never replaced: a job file that is not registered now may need it.
 func ReplacedTag(sn *state.Snapshot, open vars.Open, pushed *cluster.PushedImage) (*cluster.PushedImage, error) {
 	tags := 0
 	for image := range sn.Images(pushed.Namespace) {
@@ -31,7 +34,7 @@ func ReplacedTag(sn *state.Snapshot, open vars.Open, pushed *cluster.PushedImage
 		return nil, err
 	}
 	for _, image := range u.unusedImages() {
-		if image.Repository() == pushed.Repository() {
+		if tag, found := strings.CutPrefix(image.Name, pushed.Repository()+":"); found && strings.ContainsAny(tag, "0123456789") {
 			return image, nil
 		}
 	}

@@ -285,7 +285,8 @@ func TestNewTagReplacesOnlyTheOldestUnusedOneAtTheLimit(t *testing.T) {
 		}
 	}
 	c.push("db:1", "x")
-	for i := MaxTags; i > 1; i-- {
+	c.push("app:stable", "s")
+	for i := MaxTags; i > 2; i-- {
 		c.push(fmt.Sprint("app:", i), "a")
 	}
 	expect("app:new", "")
