@@ -598,6 +598,21 @@ func (r allocRecord) withOOMKills(i, kills int, now int64) allocRecord {
 	})
 }
 
+// withClockStep adjusts the record after the host's clock was set, so that its waits and deadlines
+// neither pass at once nor last for months.
+func (r allocRecord) withClockStep(step time.Duration, now int64) allocRecord {
+	return r.withNewHealthWatch(now).editTasks(func(_ int, t *taskRecord) {
+		if t.Due != 0 && step < 0 {
+			t.Due += int64(step)
+		}
+		for _, at := range []*int64{&t.Shutdown.SignalAt, &t.Shutdown.KillAt, &t.Shutdown.GraceEnd} {
+			if *at != 0 {
+				*at += int64(step)
+			}
+		}
+	})
+}
+
 // withBootID adjusts the record after a reboot: nothing is running, and tasks that were start again
 // without counting as a failure. The newest attempt may be missing from the journal, so one more
 // attempt is destroyed. It does nothing if the boot ID is unchanged.
@@ -607,6 +622,7 @@ func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 	}
 	r.Boot, r.GoodSince, r.Checks = boot, 0, nil
 	r = r.editTasks(func(i int, t *taskRecord) {
+		t.Due = min(t.Due, now) // the clock can be decades behind
 		if t.State == cluster.TaskDead && t.Stage == stageIdle {
 			return
 		}

@@ -66,6 +66,7 @@ type allocRunner struct {
 	saveNext         durability           // of the changes since that write began
 	force            forceState
 	healthAt         int64
+	clockReadAt      time.Time // see followClock
 	reported         cluster.AllocUpdate
 	checkCancels     map[string]context.CancelFunc
 	probeCancels     map[string]context.CancelFunc
@@ -100,6 +101,7 @@ func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 		attachQueues:     newAttachQueues(len(r.Tasks)),
 		done:             make(chan struct{}),
 		rec:              r,
+		clockReadAt:      time.Now(),
 		ops:              make([]pendingOp, len(r.Tasks)),
 		failures:         make([]int, len(r.Tasks)),
 		cancelStart:      make([]context.CancelFunc, len(r.Tasks)),
@@ -161,12 +163,26 @@ func (r *allocRunner) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case fn := <-r.inbox:
+			r.followClock()
 			fn()
 		case err := <-r.saving:
 			r.finishSave(err)
 		case <-r.wake:
 		case <-timerC:
 		}
+	}
+}
+
+// followClock adjusts the record if the host's clock was set since the last call.
+func (r *allocRunner) followClock() {
+	at := time.Now()
+	step := timeutil.ClockStep(r.clockReadAt, at)
+	r.clockReadAt = at
+	if step != 0 {
+		if r.restoredAt != 0 {
+			r.restoredAt = at.UnixNano()
+		}
+		r.setRecord(r.rec.withClockStep(step, at.UnixNano()), persistWrite)
 	}
 }
 
@@ -202,6 +218,7 @@ func (r *allocRunner) call(ctx context.Context, fn func() error) error {
 // event).
 func (r *allocRunner) advance(ctx context.Context) int64 {
 	for ctx.Err() == nil {
+		r.followClock()
 		forceAt := earlier(r.syncForcedStop(ctx), r.limitGrace())
 		if r.saveErr != nil && r.saving == nil && r.saveAt <= now() {
 			r.save(persistSync)

@@ -101,6 +101,21 @@ func (r allocRecord) decideHealth(confirmed bool, now int64) (allocRecord, int64
 	return r, earlier(goodAt, deadline)
 }
 
+// withNewHealthWatch restarts min_healthy_time and healthy_deadline. A decided health stays.
+func (r allocRecord) withNewHealthWatch(now int64) allocRecord {
+	r.Watched, r.GoodSince = now, 0
+	return r.editTasks(func(_ int, t *taskRecord) { t.Tried = min(t.Tried, now) })
+}
+
+// withResumedHealthWatch restarts healthy_deadline after a restart of the agent, because no check has
+// run meanwhile. The time in which the criteria were met still counts.
+func (r allocRecord) withResumedHealthWatch(now int64) allocRecord {
+	goodSince := min(r.GoodSince, now)
+	r = r.withNewHealthWatch(now)
+	r.GoodSince = goodSince
+	return r
+}
+
 // hasUnhealthyContainer reports whether a container whose health is required has used up the retries
 // of its health check during a deployment.
 func (r allocRecord) hasUnhealthyContainer() bool {

@@ -235,7 +235,7 @@ func (n *Node) restore() error {
 		n.log.Warn("cannot record the boot ID beside the journal", "err", err)
 	}
 	for _, r := range records {
-		n.addRunner(r.withBootID(n.bootID, now()), true)
+		n.addRunner(r.withBootID(n.bootID, now()).withResumedHealthWatch(now()), true)
 	}
 	return nil
 }

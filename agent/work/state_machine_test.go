@@ -182,6 +182,18 @@ func TestHealth(t *testing.T) {
 		}, 20, cluster.HealthHealthy, 0},
 		{"no deployment or migration", func(r *allocRecord) { r.Alloc = testAlloc(1, cluster.JobTypeSystem, nil, "a", "b") }, 20, cluster.HealthUnknown, 0},
 		{"decided before", func(r *allocRecord) { r.Health = cluster.HealthHealthy; fails(r) }, 100, cluster.HealthHealthy, 0},
+		{"the host was off beyond the deadline", func(r *allocRecord) {
+			*r = r.withBootID("next", 1000*second).withResumedHealthWatch(1000 * second)
+		}, 1001, cluster.HealthUnknown, 1060},
+		{"the agent was down beyond the deadline", func(r *allocRecord) { fails(r); *r = r.withResumedHealthWatch(1000 * second) }, 1001, cluster.HealthUnknown, 1060},
+		{"the agent was restarted", func(r *allocRecord) { *r = r.withResumedHealthWatch(15 * second) }, 20, cluster.HealthHealthy, 0},
+		{"the clock is set beyond the deadline", func(r *allocRecord) {
+			fails(r)
+			*r = r.withClockStep(988*time.Second, 1000*second)
+		}, 1001, cluster.HealthUnknown, 1060},
+		{"the clock is set back", func(r *allocRecord) {
+			*r = r.withClockStep(-11*time.Second, second).withDerivedState(second)
+		}, 11, cluster.HealthHealthy, 0},
 		{"another deployment takes it over", func(r *allocRecord) {
 			a := *r.Alloc
 			a.DeploymentID = cluster.ID{6}
@@ -296,5 +308,22 @@ func TestExitBeforeSignalIsRecorded(t *testing.T) {
 		if want := "Received, Task Setup, Started, " + c.want; eventTypes(got.Tasks[0].TaskState) != want {
 			t.Errorf("%s: %s, want %s", c.name, eventTypes(got.Tasks[0].TaskState), want)
 		}
+	}
+}
+
+func TestWaitsKeepTheirLengthWhenClockIsSet(t *testing.T) {
+	r := healthyRecord(func(r *allocRecord) {
+		r.Tasks[0].Due = 1015 * second
+		r.Tasks[1].Shutdown = taskShutdown{Why: reasonStop, SignalAt: 1000 * second, KillAt: 1005 * second}
+	})
+	if got := r.withClockStep(-900*time.Second, 100*second).Tasks; got[0].Due != 115*second || got[1].Shutdown.KillAt != 105*second || got[1].Shutdown.GraceEnd != 0 {
+		t.Errorf("after a step back: restart at %d s, shutdown %+v", got[0].Due/second, got[1].Shutdown)
+	}
+	if got := r.withClockStep(time.Hour, 4600*second).Tasks[1].Shutdown.KillAt; got != 4605*second {
+		t.Errorf("after a step forward: kill at %d s, want 4605 s", got/second)
+	}
+	r.Tasks[0].State, r.Tasks[0].Stage = cluster.TaskPending, stageIdle
+	if got := r.withBootID("next", 60*second).Tasks[0].Due; got != 60*second {
+		t.Errorf("after a boot in 1970: restart at %d s, want 60 s", got/second)
 	}
 }

@@ -1,4 +1,4 @@
-// Package timeutil provides retry delays and a cancelable sleep.
+// Package timeutil provides retry delays, a cancelable sleep, and the detection of clock steps.
 package timeutil
 
 import (
@@ -57,6 +57,15 @@ func RetryAfter(header string, now time.Time) time.Duration {
 	}
 	if at, err := http.ParseTime(header); err == nil {
 		return max(at.Sub(now), 0)
+	}
+	return 0
+}
+
+// ClockStep returns how far the wall clock was set between two results of time.Now, or 0 if by less
+// than a minute. A suspend of the host counts as a step forward.
+func ClockStep(before, now time.Time) time.Duration {
+	if step := now.Round(0).Sub(before.Round(0)) - now.Sub(before); step.Abs() >= time.Minute {
+		return step
 	}
 	return 0
 }
