@@ -73,6 +73,9 @@ func Watch(in Input) Progress {
 		if deadline.IsZero() {
 			continue
 		}
+		if deadline.Before(in.WatchedSince) { // it passed during an outage, in which no progress was possible
+			deadline = in.WatchedSince.Add(part.ProgressDeadline).Round(0)
+		}
 		if !in.Now.Before(deadline) {
 			return failDeployment(in, next, deploymentPastDeadline)
 		}

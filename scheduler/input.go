@@ -20,6 +20,9 @@ type Input struct {
 	Evals      []*cluster.Evaluation // the job's other unfinished evaluations: blocked, pending or delayed
 	Returning  *cluster.Job          // the rollback target from RollbackVersion, or nil
 
+	// WatchedSince is when the leader was elected, or its clock was last set. Only Watch uses it.
+	WatchedSince time.Time
+
 	// ScalingEvents are the job's, by group. They tell which versions were created by scaling.
 	ScalingEvents map[string][]cluster.ScalingEvent
 

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
@@ -26,8 +27,12 @@ const allocScanPause = 5 * time.Microsecond
 // next step is due.
 func (p *Planner) watchDeployments(ctx context.Context) error {
 	p.autoRevertAll(ctx)
+	since := time.Now()
 	for ctx.Err() == nil {
 		snapshot, now := p.store.Snapshot(), time.Now()
+		if timeutil.ClockStep(since, now) != 0 {
+			since = now
+		}
 		next, active := time.Time{}, 0
 		var nodes roundNodes
 		scanned := 0 // allocations, volumes and nodes
@@ -41,6 +46,7 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 			}
 			in := p.deploymentInput(snapshot, deployment, &nodes, now)
 			scanned += len(in.Allocs) + len(in.Volumes)
+			in.WatchedSince = since
 			progress := scheduler.Watch(in)
 			if !progress.Wake.IsZero() {
 				next = Earlier(next, progress.Wake)

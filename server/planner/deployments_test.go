@@ -77,6 +77,34 @@ func TestDeploymentThatMissesItsDeadlineAutoReverts(t *testing.T) {
 	})
 }
 
+func TestProgressDeadlineRestartsAfterOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestState(t)
+		l.apply(&state.RegisterNode{At: 1, Node: newNode(nodeID, "one")})
+		l.apply(&state.NodeStatus{At: 1, ID: nodeID, Status: cluster.NodeStatusReady})
+		l.register(newJob("web", 1, 100))
+		p, _ := l.planner()
+		for eval := range l.Snapshot().EvalsByJob("default", "web") {
+			if err := p.planOne(t.Context(), eval.ID, &blockedEvals{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(24 * time.Hour) // without a leader
+
+		// The second leader continues with the deadline of the first.
+		for _, want := range []string{cluster.DeploymentRunning, cluster.DeploymentFailed} {
+			ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
+			defer cancel()
+			if err := p.watchDeployments(ctx); err != nil {
+				t.Fatal(err)
+			}
+			if got := l.Snapshot().LatestDeployment("default", "web").Status; got != want {
+				t.Fatalf("the deployment is %v, want %v", got, want)
+			}
+		}
+	})
+}
+
 // The job is reverted before the evaluation from the operator's update is planned.
 func TestManuallyFailedDeploymentAutoReverts(t *testing.T) {
 	l := newTestState(t)
