@@ -143,7 +143,10 @@ func VerifyTask(sn *state.Snapshot, text string, now time.Time) (*TaskClaims, er
 		if err := token.Claims(public, &c); err != nil {
 			return nil, errors.New("read token: invalid signature")
 		}
-		if err := c.ValidateWithLeeway(jwt.Expected{AnyAudience: jwt.Audience{clusterAudience}, Time: now}, time.Minute); err != nil {
+		// The start is by the leader's host clock, which can be ahead of the cluster time.
+		checked := c.Claims
+		checked.NotBefore, checked.IssuedAt = nil, nil
+		if err := checked.ValidateWithLeeway(jwt.Expected{AnyAudience: jwt.Audience{clusterAudience}, Time: now}, time.Minute); err != nil {
 			return nil, fmt.Errorf("read token: %w", err)
 		}
 		return &c, nil

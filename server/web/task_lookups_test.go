@@ -231,6 +231,9 @@ func TestWorkloadIdentityTokens(t *testing.T) {
 	if err != nil || claims.Subject != "global:default:web:app:main:default" || claims.Alloc != alloc.ID.String() {
 		t.Errorf("got %+v, %v; want the task's subject and allocation", claims, err)
 	}
+	if _, err := server.VerifyTask(w.Snapshot(), token.Text, time.Unix(0, alloc.CreateTime).Add(-time.Hour)); err != nil {
+		t.Errorf("a server whose time is behind the leader's rejects the token: %v", err)
+	}
 	if _, err := server.VerifyTask(w.Snapshot(), token.Text[:len(token.Text)-8]+"AAAAAAAA", w.Time()); err == nil {
 		t.Error("a forged token was accepted")
 	}
