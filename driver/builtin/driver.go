@@ -419,6 +419,10 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 	if err := d.Driver.Destroy(ctx, id); err != nil {
 		return err
 	}
+	// The supervisor has removed the layer, unless a power loss has erased its record of the task.
+	if err := (&container.Spec{Scratch: d.Scratch(id)}).Clear(); err != nil {
+		d.log.Warn("cannot remove a container's writable layer; remove it manually", "task", id, "path", d.Scratch(id), "err", err)
+	}
 	return d.images.Release(id)
 }
 

@@ -266,3 +266,31 @@ func TestCanceledStartKeepsImageHeld(t *testing.T) {
 		t.Errorf("the task started %d times, want once", len(processes.started))
 	}
 }
+
+// emptyProcesses knows no process, like a supervisor whose journal was lost.
+type emptyProcesses struct{ recordingProcesses }
+
+func (*emptyProcesses) Kill(context.Context, string) error   { return driver.ErrUnknown }
+func (*emptyProcesses) Forget(context.Context, string) error { return nil }
+
+func TestDestroyRemovesLayerThatSupervisorDoesNotKnow(t *testing.T) {
+	d, err := New(Config{Docker: docker.Config{Dir: t.TempDir(), CoreMHz: 1000}, Processes: &emptyProcesses{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const lost, other = "alloc/web/1", "alloc/web/2"
+	for _, id := range []string{lost, other} {
+		if err := os.MkdirAll(filepath.Join(d.Scratch(id), "upper"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := d.Destroy(t.Context(), lost); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(d.Scratch(lost)); err == nil {
+		t.Error("the writable layer remains")
+	}
+	if _, err := os.Stat(d.Scratch(other)); err != nil {
+		t.Errorf("the layer of another attempt is gone: %v", err)
+	}
+}
