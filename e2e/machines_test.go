@@ -183,7 +183,7 @@ type multiHostEnv struct {
 	bootstrapped bool   // a first agent has been started
 	backgrounds  map[string]*backgroundCmd
 	loads        map[string]*browserLoad
-	loopDisks    []string // mount points
+	loopDisks    map[string]*fleet.Disk // by mount point
 }
 
 type multiHostKey struct{}
@@ -206,7 +206,7 @@ var sharedBinary = sync.OnceValues(func() (string, error) {
 
 func setupMachines(env *testscript.Env) error {
 	s := &multiHostEnv{dir: env.WorkDir, t: fleetT{env}, backgrounds: map[string]*backgroundCmd{}, loads: map[string]*browserLoad{}}
-	s.program = filepath.Join(env.WorkDir, "cluster")
+	s.program, s.loopDisks = filepath.Join(env.WorkDir, "cluster"), map[string]*fleet.Disk{}
 	shared, err := sharedBinary()
 	if err != nil {
 		return err

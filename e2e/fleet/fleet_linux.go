@@ -108,7 +108,7 @@ func (f *Fleet) Node(name string) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{Machine: m, Dir: dir, fleet: f, exited: map[int]chan struct{}{}}
+	n := &Node{Machine: m, Dir: dir, Binary: f.config.Program, fleet: f, exited: map[int]chan struct{}{}}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.nodes[name] = n

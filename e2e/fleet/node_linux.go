@@ -52,6 +52,8 @@ type Node struct {
 	*lan.Machine
 	Dir  string // the host's directory
 	Role Role   // role of the latest start
+	// Binary is the binary under test, initially Config.Program. Set it before the host runs anything.
+	Binary string
 
 	fleet      *Fleet
 	mu         sync.Mutex
@@ -105,7 +107,7 @@ func (n *Node) start(role Role, env, flags []string) error {
 		return err
 	}
 	defer log.Close()
-	program, argv := n.fleet.config.Program, append(argv, flags...)
+	program, argv := n.Binary, append(argv, flags...)
 	if own := filepath.Join(n.Dir, "resolv.conf"); exists(own) {
 		argv = append([]string{"--mount", "--", "sh", "-c", `mount --bind "$0" /etc/resolv.conf && exec "$@"`, own, program}, argv...)
 		program = "unshare"
@@ -141,7 +143,7 @@ func (n *Node) watchSupervisor(cmd *exec.Cmd, role Role) {
 
 // Program returns a CLI command that runs on this host, against its agent.
 func (n *Node) Program(ctx context.Context, args ...string) *exec.Cmd {
-	return n.Any(ctx, n.fleet.config.Program, args...)
+	return n.Any(ctx, n.Binary, args...)
 }
 
 // Any returns a command that runs any program on this host, in the fleet's environment.
