@@ -17,7 +17,7 @@ FAULTS ?= 200
 export GOFLAGS += $(shell cat .ci/goflags)
 export CGO_ENABLED ?= 0
 
-.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated storage-sandbox storage-chaos screenshot churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
+.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated storage-sandbox storage-chaos soak soak-growth screenshot churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
 
 build: ## bin/cluster
 	go build -ldflags '$(LDFLAGS)' -o bin/cluster ./cmd/cluster
@@ -50,7 +50,7 @@ FULL_PROPERTIES := RAPID_CHECKS=500 RAPID_STEPS=60
 SKIP_SLOW = $(if $(value RUN),,CLUSTER_SKIP_SLOW=1)
 # The packages that drive real agents or kernels are not tested with the race detector.
 E2E := ./e2e ./e2e/fleet ./e2e/bench/scale
-RACED = $$(go list $(LONG) ./... | grep -vxF "$$(go list $(E2E) ./e2e/emulated ./e2e/hosts)")
+RACED = $$(go list $(LONG) ./... | grep -vxF "$$(go list $(E2E) ./e2e/emulated ./e2e/hosts ./e2e/soak)")
 
 test: ## the tests that need neither root nor extra software, if their inputs have changed
 	@echo "Running the fast tier. Slow, root, Docker, race and end-to-end tests are left out: see CONTRIBUTING.md."
@@ -79,6 +79,15 @@ storage-sandbox: build ## keeps a cluster with DRBD for an hour, for experiments
 
 storage-chaos: build ## injects FAULTS random faults, from SEED, into a replicated volume on DRBD; needs root
 	$(BINARIES) go test -count=1 -vet=off -timeout 0 -v ./e2e/hosts -run '^TestStorageChaos$$' -chaos.seed $(SEED) -chaos.faults $(FAULTS) $(FLAGS)
+
+soak: OPERATIONS = 3000
+soak: FAULTS = $$(($(OPERATIONS) / 10))
+soak: ## runs OPERATIONS random commands, from SEED, through FAULTS faults and steps of the clocks; needs root
+	$(if $(EVENTS),$(GOTEST),go test -count=1 -vet=off -v) -timeout 0 ./e2e/soak -soak.seed $(SEED) -soak.operations $(OPERATIONS) -soak.faults $(FAULTS) $(FLAGS)
+
+soak-growth: DEPLOYMENTS = 3000
+soak-growth: ## checks that memory and the data directory level off through DEPLOYMENTS deployments; needs root
+	go test -count=1 -vet=off -timeout 0 -v ./e2e/soak -run '^TestGrowthLevelsOff$$' -soak.deployments $(DEPLOYMENTS) $(FLAGS)
 
 screenshot: build bin/hello ## regenerates docs/guides/web-ui.png; needs chromium
 	$(BINARIES) $(GOTEST) -v ./e2e -run '^TestWebUI$$/^TestPages$$'
