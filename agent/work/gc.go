@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -44,6 +45,7 @@ func (n *Node) triggerGC() {
 func (n *Node) gc(ctx context.Context) {
 	n.gcMu.Lock()
 	defer n.gcMu.Unlock()
+	n.gcLostAllocs()
 	var ended []*allocRunner
 	for _, r := range n.allRunners() {
 		if r.isUnused() {
@@ -74,6 +76,30 @@ func (n *Node) gc(ctx context.Context) {
 			continue
 		}
 		count, use = count-1, n.diskUsedPercent()
+	}
+}
+
+// gcLostAllocs removes the directories that have no journal since a power loss, once the servers no longer
+// list their allocations. Until then, an allocation may start again with its ephemeral disk.
+func (n *Node) gcLostAllocs() {
+	n.mu.Lock()
+	lost := maps.Clone(n.lost)
+	n.mu.Unlock()
+	for id, isForgotten := range lost {
+		if !isForgotten || n.runner(id) != nil {
+			continue
+		}
+		err := fstree.RemoveAll(string(n.allocDir(id)))
+		if err == nil {
+			err = fstree.RemoveAll(n.journal.path(id) + lostSuffix)
+		}
+		if err != nil {
+			n.log.Warn("cannot garbage collect allocation", "alloc", id.String(), "err", err)
+			continue
+		}
+		n.mu.Lock()
+		delete(n.lost, id)
+		n.mu.Unlock()
 	}
 }
 

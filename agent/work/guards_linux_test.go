@@ -4,7 +4,9 @@ package work
 
 import (
 	"bytes"
+	"errors"
 	"io"
+	"log/slog"
 	"os"
 	"strings"
 	"testing"
@@ -213,5 +215,42 @@ func TestAnonymousVolumesAreInUseUntilNoTaskCanWrite(t *testing.T) {
 		if got := (allocRecord{Tasks: []taskRecord{task}}).mayStillWrite(); got != c.want {
 			t.Errorf("%s: mayStillWrite = %v, want %v", c.name, got, c.want)
 		}
+	}
+}
+
+func TestDirectoryWithoutAJournalIsRemovedOnceTheServersForgetIt(t *testing.T) {
+	for _, rebooted := range []bool{false, true} {
+		w := newTestEnv(t)
+		open := func(boot string) *Node {
+			n, err := Open(Config{Dir: w.dir + "/client", AllocDir: w.dir + "/alloc", Control: &testAgent{testEnv: w},
+				BootID: boot, Logger: slog.New(slog.DiscardHandler)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return n
+		}
+		n, id := open("first"), cluster.ID{1}
+		dir := string(n.allocDir(id))
+		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(n.journal.path(id), nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if rebooted {
+			open("second")
+			n = open("second") // a further restart of the agent
+		} else {
+			n = open("first")
+		}
+		expect := func(when string, want bool) {
+			n.gc(t.Context())
+			journal, _ := os.ReadDir(n.journal.dir)
+			if _, err := os.Stat(dir); (err == nil) != want || (len(journal) == 1) != want {
+				t.Errorf("rebooted %t, %s: directory: %v, journal: %v; want kept = %t", rebooted, when, err, journal, want)
+			}
+		}
+		expect("before the servers respond", true)
+		n.applyAssignments(t.Context(), Assignments{IDs: []cluster.ID{id}})
+		expect("while they list it", true)
+		n.applyAssignments(t.Context(), Assignments{})
+		expect("afterwards", !rebooted)
 	}
 }

@@ -31,12 +31,14 @@ func openJournal(dir string) (*journal, error) {
 	return &journal{dir: dir, before: func(string) error { return nil }, after: func(string) {}}, nil
 }
 
-// badSuffix is appended to the name of a corrupt file.
-const badSuffix = ".bad"
+// These suffixes are appended to the name of a corrupt file.
+const (
+	badSuffix  = ".bad"  // its tasks may be running
+	lostSuffix = ".lost" // the host has rebooted since; the file stays as long as its allocation's directory may
+)
 
-// load reads all records, and returns corrupt files as problems. It renames those with badSuffix, because
-// their tasks may be running. After a reboot no task is, so it removes them, and those that it renamed
-// earlier. A file written by a newer version is an error.
+// load reads all records, and returns corrupt files as problems. It renames those with badSuffix, or
+// after a reboot with lostSuffix. A file written by a newer version is an error.
 func (j *journal) load(rebooted bool) (records []allocRecord, problems []error, err error) {
 	entries, err := os.ReadDir(j.dir)
 	if err != nil {
@@ -45,9 +47,11 @@ func (j *journal) load(rebooted bool) (records []allocRecord, problems []error, 
 	for _, entry := range entries {
 		path := filepath.Join(j.dir, entry.Name())
 		switch {
-		case strings.HasSuffix(entry.Name(), atomicfile.TempSuffix), // from an interrupted write
-			rebooted && strings.HasSuffix(entry.Name(), badSuffix):
+		case strings.HasSuffix(entry.Name(), atomicfile.TempSuffix): // from an interrupted write
 			os.Remove(path)
+			continue
+		case rebooted && strings.HasSuffix(entry.Name(), badSuffix):
+			os.Rename(path, strings.TrimSuffix(path, badSuffix)+lostSuffix)
 			continue
 		case !strings.HasSuffix(entry.Name(), ".json"):
 			continue
@@ -65,7 +69,7 @@ func (j *journal) load(rebooted bool) (records []allocRecord, problems []error, 
 			records = append(records, r)
 		case rebooted:
 			problems = append(problems, fmt.Errorf("read journal %s: %w", path, orMisnamed(err)))
-			os.Remove(path)
+			os.Rename(path, path+lostSuffix)
 		default:
 			problems = append(problems, fmt.Errorf("read journal %s: %w; renamed to %s", path, orMisnamed(err), entry.Name()+badSuffix))
 			if err := os.Rename(path, path+badSuffix); err != nil {
@@ -74,6 +78,18 @@ func (j *journal) load(rebooted bool) (records []allocRecord, problems []error, 
 		}
 	}
 	return records, problems, nil
+}
+
+// lost returns the allocations whose files have lostSuffix.
+func (j *journal) lost() (ids []cluster.ID) {
+	entries, _ := os.ReadDir(j.dir) // load has reported the error
+	for _, entry := range entries {
+		name, isLost := strings.CutSuffix(entry.Name(), ".json"+lostSuffix)
+		if id, err := cluster.ParseID(name); isLost && err == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // bootPath is the file with the ID of the boot in which the journal was last loaded. A corrupt record

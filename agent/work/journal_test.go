@@ -119,7 +119,7 @@ func TestCorruptJournalIsAnErrorOnlyWithinItsBoot(t *testing.T) {
 			BootID: step.boot, Logger: slog.New(slog.NewTextHandler(&log, nil))}); err != nil {
 			t.Fatal(err)
 		}
-		files, _ := os.ReadDir(dir)
+		files, _ := filepath.Glob(filepath.Join(dir, "*"+badSuffix))
 		if strings.Count(log.String(), "level=ERROR") != step.errors || len(files) != step.files {
 			t.Errorf("start %d, %+v: the journal has %v, and the log is %q", i, step, files, log.String())
 		}

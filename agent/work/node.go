@@ -86,6 +86,7 @@ type Node struct {
 	journalError string     // why the journal cannot be written, or ""
 	runners      map[cluster.ID]*allocRunner
 	collected    map[cluster.ID]bool // garbage collected allocations that the servers still list
+	lost         map[cluster.ID]bool // allocations whose journal a power loss has damaged; true once the servers do not list them
 	runCtx       context.Context     // context of the runners; nil before Run
 	group        sync.WaitGroup      // waits for the runners
 	streams      sync.RWMutex        // read-locked by each serveStreams
@@ -226,13 +227,17 @@ func (n *Node) restore() error {
 	}
 	for _, problem := range problems {
 		if rebooted {
-			n.log.Info("removed an allocation's journal that a power loss left incomplete; the allocation starts again if it is still assigned", "why", problem)
+			n.log.Info("a power loss has left an allocation's journal incomplete; the allocation starts again if it is still assigned", "why", problem)
 		} else {
 			n.log.Error("allocation journal is unusable; stop any remaining tasks of the allocation manually", "err", problem)
 		}
 	}
 	if err := n.journal.recordBoot(n.bootID); err != nil {
 		n.log.Warn("cannot record the boot ID beside the journal", "err", err)
+	}
+	n.lost = map[cluster.ID]bool{}
+	for _, id := range n.journal.lost() {
+		n.lost[id] = false
 	}
 	for _, r := range records {
 		n.addRunner(r.withBootID(n.bootID, now()).withResumedHealthWatch(now()), true)
@@ -685,6 +690,9 @@ func (n *Node) applyAssignments(ctx context.Context, a Assignments) {
 		if !listed[id] {
 			delete(n.collected, id)
 		}
+	}
+	for id := range n.lost {
+		n.lost[id] = !listed[id]
 	}
 	n.mu.Unlock()
 	n.triggerGC()
