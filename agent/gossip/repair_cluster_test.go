@@ -1,6 +1,7 @@
 package gossip_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -29,13 +30,16 @@ func TestMissedBroadcastIsRepairedBeforeThePushPull(t *testing.T) {
 	})
 }
 
-// countFetches starts n nodes that count their requests.
-func (c *testCluster) countFetches(n int, fail func(node int) bool) (nodes []*node, fetches *atomic.Int64) {
+// countFetches starts n nodes that count those of their requests for which counts is true.
+func (c *testCluster) countFetches(n int, counts func(request []byte) bool, fail func(node int) bool) (nodes []*node, fetches *atomic.Int64) {
 	fetches = new(atomic.Int64)
 	for i := range n {
 		config := c.config(i)
 		config.Fetch = func(ctx context.Context, from cluster.ID, request []byte) ([]byte, error) {
-			if fetches.Add(1); fail(i) {
+			if counts(request) {
+				fetches.Add(1)
+			}
+			if fail(i) {
 				return nil, context.DeadlineExceeded
 			}
 			return c.fetch(ctx, addrOf(i), from, request)
@@ -51,14 +55,18 @@ func (c *testCluster) countFetches(n int, fail func(node int) bool) (nodes []*no
 
 func TestNodesThatAgreeRepairNothing(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
-		nodes, fetches := tc.countFetches(6, func(int) bool { return false })
+		// A push/pull that overtakes a broadcast also causes a fetch, but only of that record. A repair asks
+		// about all members, including the one that publishes nothing.
+		silent := idOf(4)
+		isRepair := func(request []byte) bool { return bytes.Contains(request, silent[:]) }
+		nodes, fetches := tc.countFetches(6, isRepair, func(int) bool { return false })
 		nodes[4].stop(tc)
 		for round := range 20 {
 			publishParts(t, nodes[round%4], fmt.Sprint("round ", round))
 			tc.advance(3 * time.Second)
 		}
 		if n := fetches.Load(); n > 0 {
-			t.Errorf("%d fetches, want none", n)
+			t.Errorf("%d repairs, want none", n)
 		}
 	})
 }
@@ -66,7 +74,7 @@ func TestNodesThatAgreeRepairNothing(t *testing.T) {
 func TestFailingRepairsBackOff(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		var failing atomic.Bool
-		nodes, fetches := tc.countFetches(4, func(node int) bool { return node == 3 && failing.Load() })
+		nodes, fetches := tc.countFetches(4, func([]byte) bool { return true }, func(node int) bool { return node == 3 && failing.Load() })
 		failing.Store(true)
 		publishParts(t, nodes[0], string(make([]byte, 2000))) // only announced
 		tc.advance(2 * time.Minute)
