@@ -143,7 +143,7 @@ type Gossip struct {
 	view              *View // cached; nil if stale
 	changed           chan struct{}
 	versionSum        *version // cached; nil if stale
-	acksAhead         int      // consecutive acks with a greater sum
+	lag               lagDetector
 }
 
 // Stats holds gossip counters, mostly of errors.

@@ -16,7 +16,10 @@ import (
 const (
 	// repairAfterAcks is how many consecutive acks must be ahead. Fewer are, while a broadcast spreads.
 	repairAfterAcks = 3
-	ackPayloadSize  = 16 // later releases can append to it
+	// lastingLagAcks is after how many acks an unchanged difference starts a repair. That is longer than
+	// nodes disagree on a failure.
+	lastingLagAcks = 8
+	ackPayloadSize = 16 // later releases can append to it
 )
 
 // repairBackoff is the pause after a repair that finds nothing. That happens while nodes disagree
@@ -44,6 +47,29 @@ func (d delegate) AckPayload() []byte {
 	return d.g.versionSumLocked().encodeMeta("")
 }
 
+// lagDetector decides from the sums in acks whether this node lacks a record.
+type lagDetector struct {
+	consecutive int // acks with a greater sum
+	// ours and theirs are the sums at the last such ack, and age counts all acks since the first with both.
+	// That finds a record that only a few peers have, as when its broadcast ended before the others
+	// had joined.
+	ours, theirs version
+	age          int
+}
+
+// observe reports whether to repair from the sender of an ack.
+func (d *lagDetector) observe(ours, theirs version) bool {
+	if d.age++; theirs.compare(ours) <= 0 {
+		d.consecutive = 0
+		return false
+	}
+	if ours != d.ours || theirs != d.theirs {
+		d.ours, d.theirs, d.age = ours, theirs, 0
+	}
+	d.consecutive++
+	return d.consecutive >= repairAfterAcks || d.age >= lastingLagAcks
+}
+
 // compareAckLocked requests a repair if this node has been behind for long enough. The acks of earlier
 // releases have no payload.
 func (g *Gossip) compareAckLocked(peer cluster.ID, payload []byte) {
@@ -51,11 +77,7 @@ func (g *Gossip) compareAckLocked(peer cluster.ID, payload []byte) {
 		return
 	}
 	theirs := version{binary.BigEndian.Uint64(payload), binary.BigEndian.Uint64(payload[8:])}
-	if theirs.compare(g.versionSumLocked()) <= 0 {
-		g.acksAhead = 0
-		return
-	}
-	if g.acksAhead++; g.acksAhead >= repairAfterAcks {
+	if g.lag.observe(g.versionSumLocked(), theirs) {
 		select {
 		case g.repairCh <- peer:
 		default: // repairLoop is busy or pausing
