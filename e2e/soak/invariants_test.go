@@ -298,7 +298,7 @@ func (s *soak) removeEverything() {
 }
 
 // leftoverFile matches the files of an allocation, a volume or an unfinished write.
-var leftoverFile = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[^/]*$|\.(bad|tmp|partial)$|/\.[^/]*-\d+$`)
+var leftoverFile = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[^/]*$|\.(bad|lost|tmp|partial)$|/\.[^/]*-\d+$`)
 
 // checkLeftovers collects the history, and then looks for anything that remains.
 func (s *soak) checkLeftovers(ctx context.Context) error {

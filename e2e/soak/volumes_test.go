@@ -79,7 +79,10 @@ func (s *soak) startWriter() (stop func()) {
 					s.records.add(v.service, record)
 				}
 				// A single scan can see a container before its exit, and its successor after that.
-				if len(containersOf(v.service)) > 1 && len(containersOf(v.service)) > 1 {
+				if len(containersOf(v.service)) <= 1 {
+					continue
+				}
+				if len(containersOf(v.service)) > 1 {
 					s.violation("a volume has one writer", fmt.Errorf("several containers of %s run", v.service))
 				}
 			}
