@@ -13,6 +13,7 @@ test              ci        300  -     make test, as an ordinary user, without t
 race-build        ci        500  idle  compilation for the race stage
 check             ci        300  idle  gofmt, vet and staticcheck
 e2e               ci        600  -     make e2e, without the slow tests
+soak              ci        180  -     make soak, with 40 operations and 4 faults
 race              ci        780  -     make race on the packages with root tests or much concurrency, without the slow tests
 external-project  ci         90  -     the checks of Compose, Git and Kubernetes projects in CLUSTER_RELEASE_CHECKS
 external-names    all       180  idle  the checks of Go names and commands in CLUSTER_RELEASE_CHECKS
@@ -85,6 +86,8 @@ make_tests() {
 
 stage_e2e() { CLUSTER_SKIP_SLOW=1 make_tests e2e; }
 stage_e2e_all() { make_tests e2e; }
+# A wrong port becomes a problem only after a minute, and TestMachines/route_refused covers it.
+stage_soak() { make -s soak EVENTS="$events" SEED=9 OPERATIONS=40 FLAGS=-soak.skip=port; }
 
 # These packages have tests that need root or other programs, which `make test` skips. A package that
 # is missing here fails the run for those skips. The slowest come first.
