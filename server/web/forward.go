@@ -153,7 +153,7 @@ func (h *apiHandler) relayViaPeers(w *responseWriter, r *request, body func()) e
 		body()
 		out := r.forwardedRequest()
 		out.Header.Set(headerForwarded, forwardRelay)
-		if err = forwardUntil(forward, w, out, h.knowsLeader); cluster.CodeOf(err) != cluster.CodeUnavailable || w.status != 0 || r.Context().Err() != nil {
+		if err = forwardTowardLeader(forward, w, r.route, out, h.knowsLeader); cluster.CodeOf(err) != cluster.CodeUnavailable || w.status != 0 || r.Context().Err() != nil {
 			return err
 		}
 	}
@@ -232,10 +232,20 @@ func (h *apiHandler) forwardToLeader(w *responseWriter, r *request, leader clust
 	if err != nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "reach the leader: %w", err)
 	}
-	return forwardUntil(forward, w, r.forwardedRequest(), func() bool {
+	return forwardTowardLeader(forward, w, r.route, r.forwardedRequest(), func() bool {
 		now := h.Core.Leadership()
 		return now.Self || !now.ID.IsZero() && now.ID != leader || now.ID.IsZero() && now.LastContact > relayThreshold
 	})
+}
+
+// forwardTowardLeader forwards the request, and cancels it when leaderChanged returns true. A request
+// for a node continues: a build, an exec session or a backup cannot be repeated, and needs no leader once
+// it has started. Gossip and TCP keepalives end it if the other server fails.
+func forwardTowardLeader(forward ForwardFunc, w http.ResponseWriter, route api.Route, request *http.Request, leaderChanged func() bool) error {
+	if route.Kind == api.OnNode {
+		return forward(w, request)
+	}
+	return forwardUntil(forward, w, request, leaderChanged)
 }
 
 // abortCheckInterval is how often forwardUntil calls shouldAbort.

@@ -147,6 +147,27 @@ func TestRelayedQueryReturnsToLeader(t *testing.T) {
 	})
 }
 
+// A server that has just booted relays its first requests, and learns of the leader a moment later.
+func TestNodeStreamOutlastsLeaderChange(t *testing.T) {
+	for name, before := range map[string]*server.Leadership{"relayed": leaderlessFor(time.Minute), "forwarded": {ID: nodeID}} {
+		synctest.Test(t, func(t *testing.T) {
+			cut, _, _, _ := newPartitionedServers(t)
+			cut.leader.Store(before)
+			cut.forward = func(w http.ResponseWriter, r *http.Request) error {
+				io.WriteString(w, "first ")
+				if timeutil.Sleep(r.Context(), time.Minute) {
+					io.WriteString(w, "last")
+				}
+				return nil
+			}
+			time.AfterFunc(time.Second, func() { cut.leader.Store(&server.Leadership{ID: otherID}) })
+			if got := cut.serve("GET", api.FSLogs.URL(cluster.ID{1}.String()), "").Body.String(); got != "first last" {
+				t.Errorf("%s: got %q, want the whole stream", name, got)
+			}
+		})
+	}
+}
+
 func TestServerRequestsAreNotRelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cut, _, _, hops := newPartitionedServers(t)
