@@ -84,6 +84,7 @@ func (a *agent) openClient() error {
 		NodePool: c.Client.NodePool, NodeClass: c.Client.NodeClass, Meta: c.Client.Meta,
 		HTTPAddr: a.advertised.HTTP, TLSEnabled: a.cfg.Remote(), Address: a.advertised.Tasks.String(),
 		Total:          cluster.Capacity{CPU: c.Client.CPUTotalCompute, MemoryMB: c.Client.MemoryTotalMB, DiskMB: c.Client.DiskTotalMB},
+		Clock:          a.clock,
 		MemoryLimit:    supervise.MemoryLimit(a.supervisorPID),
 		Reserved:       cluster.Capacity{CPU: reserved.CPU, MemoryMB: reserved.MemoryMB, DiskMB: reserved.DiskMB},
 		ReservedCores:  cluster.ParseCoreList(string(reserved.Cores)),

@@ -149,6 +149,7 @@ func (r *allocRunner) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
+		clockChanged := r.node.config.Clock.Changed()
 		until := r.advance(ctx)
 		if r.rec.isDone() && !r.isUnsaved() {
 			r.tearDownNetwork(ctx)
@@ -168,6 +169,7 @@ func (r *allocRunner) run(ctx context.Context) {
 		case err := <-r.saving:
 			r.finishSave(err)
 		case <-r.wake:
+		case <-clockChanged:
 		case <-timerC:
 		}
 	}
@@ -223,7 +225,7 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 		if r.saveErr != nil && r.saving == nil && r.saveAt <= now() {
 			r.save(persistSync)
 		}
-		timed, nextChange := r.rec.applyTimeLimits(now())
+		timed, nextChange := r.rec.applyTimeLimits(now(), r.node.config.Clock.IsBehind())
 		r.setRecord(timed, persistWrite)
 		r.syncNetwork(ctx)
 		r.syncChecks(ctx)

@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 )
 
 // ServerClient is the node's client interface to the servers. All methods may be called concurrently.
@@ -96,6 +97,7 @@ type Config struct {
 	Address         string
 	Total           cluster.Capacity         // non-zero values override the detected capacity
 	MemoryLimit     int64                    // of the node's cgroup, in bytes; caps the detected memory; 0: none
+	Clock           *hostclock.Clock         // task schedules wait while it is behind; nil is always trusted
 	Reserved        cluster.Capacity         // withheld from the scheduler
 	ReservedCores   []int                    // cores that no task is pinned to
 	ReservedPorts   string                   // ports withheld from the scheduler, such as "22,80-90"

@@ -18,8 +18,8 @@ const poststopTimeout = time.Hour
 
 // applyTimeLimits enforces the group's deadline, max_run_duration, task schedules and poststopTimeout,
 // and returns when the next of them is due (0: never). It uses only the record and the node's clock, so
-// it also works without servers.
-func (r allocRecord) applyTimeLimits(now int64) (allocRecord, int64) {
+// it also works without servers. While that clock is behind, a schedule neither starts nor pauses a task.
+func (r allocRecord) applyTimeLimits(now int64, clockBehind bool) (allocRecord, int64) {
 	r, deadline := r.applyDeadline(now)
 	until := r.Alloc.RunDeadline(cmp.Or(r.Received, r.Alloc.CreateTime))
 	if until != 0 && until <= now && !r.Exceeded && !r.Status.Terminal() {
@@ -43,6 +43,9 @@ func (r allocRecord) applyTimeLimits(now int64) (allocRecord, int64) {
 		}
 		if schedule := r.spec(i).Schedule; schedule != nil && r.Tasks[i].State != cluster.TaskDead {
 			open, nextChange := schedule.Open(time.Unix(0, now))
+			if clockBehind {
+				open, nextChange = t.Ran && !t.Paused, time.Time{}
+			}
 			at := int64(math.MaxInt64)
 			if !nextChange.IsZero() {
 				at = nextChange.UnixNano()

@@ -1,12 +1,15 @@
 package work
 
 import (
+	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 )
 
 // The node's clock stops the allocation, also without servers and across an agent restart.
@@ -75,7 +78,7 @@ func TestPausedAllocIsHealthy(t *testing.T) {
 		j.TaskGroups[0].Tasks[0].Schedule = &cluster.TaskSchedule{Cron: &cluster.TaskScheduleCron{Start: "0 9 * * *", End: "30 17"}}
 	}, "shop")
 	a.DeploymentID = cluster.ID{5}
-	r, next := newAllocRecord(a, false, "boot", second).applyTimeLimits(second)
+	r, next := newAllocRecord(a, false, "boot", second).applyTimeLimits(second, false)
 	if want := int64(9 * time.Hour); next != want || !r.Tasks[0].Paused || r.Tasks[0].Due != want {
 		t.Errorf("next evaluation at %s, task %+v; want paused until 9h", time.Duration(next), r.Tasks[0])
 	}
@@ -127,6 +130,34 @@ func TestReorderedTasksUpdateInPlace(t *testing.T) {
 		sleep(10 * time.Second)
 		if got := w.alloc(a.ID); got.ClientStatus != cluster.ClientComplete || len(w.known()) != 0 || len(w.started()) != 2 {
 			t.Errorf("status %v, left %v, starts %v; want complete, none, 2 starts", got.ClientStatus, w.known(), w.started())
+		}
+	})
+}
+
+func TestTaskScheduleWaitsWhileTheClockIsBehind(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) { // it is midnight
+		var back atomic.Int64
+		clock := hostclock.Open(hostclock.Config{Path: filepath.Join(t.TempDir(), "clock.json"),
+			Wall: func() time.Time { return time.Now().AddDate(-int(back.Load()), 0, 0) }})
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) { c.Clock = clock })
+		defer n.stop()
+		w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			j.TaskGroups[0].Task("early").Schedule = &cluster.TaskSchedule{Cron: &cluster.TaskScheduleCron{Start: "1 0 * * *", End: "5 0"}}
+			j.TaskGroups[0].Task("late").Schedule = &cluster.TaskSchedule{Cron: &cluster.TaskScheduleCron{Start: "5 0 * * *", End: "30 0"}}
+		}, "early", "late"), nil)
+		for _, step := range []struct {
+			yearsBack int64
+			wait      time.Duration
+			want      string
+		}{{0, 2 * time.Minute, "early"}, {30, 5 * time.Minute, "early"}, {0, 10 * time.Second, "late"}} {
+			back.Store(step.yearsBack)
+			clock.Now() // the agent reads it every few seconds
+			sleep(step.wait)
+			if got := w.running(); len(got) != 1 || strings.Split(got[0], "/")[1] != step.want {
+				t.Fatalf("%+v: %q run", step, got)
+			}
 		}
 	})
 }

@@ -186,6 +186,9 @@ func (p *Planner) evaluateGroup(ctx context.Context, config cluster.AutoscalingC
 	if job == nil || job.Stop || job.Group(g.group) == nil || job.Group(g.group).Scaling == nil {
 		return
 	}
+	if hasSchedule(g.rules) && p.config.Clock.IsBehind() {
+		return
+	}
 	group := job.Group(g.group)
 	allocs := runningAllocs(snapshot, job, group)
 	in := scaling.Input{Now: start, Rules: g.rules, Count: group.Count, Min: 0, Max: cluster.MaxCount, Past: g.past,
@@ -230,6 +233,11 @@ func (p *Planner) evaluateGroup(ctx context.Context, config cluster.AutoscalingC
 	default:
 		p.recordScalingEvent(ctx, snapshot, job, group, topicRecovered, cluster.ScalingEvent{Message: "autoscaling is working normally again", Meta: values})
 	}
+}
+
+// hasSchedule reports whether the policy or one of its checks depends on the time of day.
+func hasSchedule(rules *cluster.ScalingRules) bool {
+	return rules.Hours != nil || slices.ContainsFunc(rules.Checks, func(c cluster.ScalingCheck) bool { return c.Hours != nil })
 }
 
 // scale commits a new job version with the decided count, and reports whether that was rejected.

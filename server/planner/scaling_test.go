@@ -296,3 +296,25 @@ func TestScalingEventFromTheFutureStartsNoCooldown(t *testing.T) {
 		}
 	}
 }
+
+func TestScalingScheduleWaitsWhileTheClockIsBehind(t *testing.T) {
+	l := newTestState(t)
+	job := scaledJob("1m")
+	job.TaskGroups[0].Scaling.Min = new(int64(2))
+	job.TaskGroups[0].Count = 2
+	job.TaskGroups[0].Scaling.Policy = map[string]any{"check": map[string]any{"day": map[string]any{
+		"schedule": map[string]any{"start": "* * * * *", "duration": "1h"},
+		"strategy": map[string]any{"fixed-value": map[string]any{"value": 4.0}}}}}
+	l.register(job)
+	rules, _ := job.TaskGroups[0].Scaling.Rules()
+	p, _ := l.planner()
+	clock, set := pastClock(t)
+	p.config.Clock = clock
+	for _, want := range []int{2, 4} {
+		p.evaluateGroup(t.Context(), cluster.AutoscalingConfig{Enabled: true}, &scaledGroup{groupKey: groupKey{job.Key(), "app"}, rules: rules})
+		if got := l.Snapshot().Job("default", "web").TaskGroups[0].Count; got != want {
+			t.Errorf("clock behind: %t; count = %d, want %d", clock.IsBehind(), got, want)
+		}
+		set()
+	}
+}
