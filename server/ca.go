@@ -48,6 +48,8 @@ type caManager struct {
 	raftNode   *raftNode
 	epochs     *epochStore
 	leadership func() Leadership // see [Server.Leadership]
+	// isClockConfirmed reports whether the time of clock may decide a deletion.
+	isClockConfirmed func() bool
 	// A leader that has lost the CA key uses these to let another server lead.
 	hasLiveSuccessor   func() bool
 	handOverLeadership func() error

@@ -21,7 +21,8 @@ import (
 // out, and one that was reset to 1970 would accept expired tokens. The cluster time is therefore
 // the median of the servers' clocks. With two clocks it is the later one, because a clock that lost
 // its battery is behind. Each server queries the others periodically and extrapolates in between.
-// A clock that is behind its node's last known time does not count; see package hostclock.
+// A clock that is behind its node's last known time counts as the earliest, but is never chosen; see
+// package hostclock.
 
 // clockReadingTTL is how long the last reading stays valid while no other server responds.
 const clockReadingTTL = time.Hour
@@ -55,6 +56,12 @@ func (s *Server) Time() time.Time {
 	return s.now()
 }
 
+// isClockConfirmed reports whether this node trusts its host's clock, and that is not ahead of the
+// cluster time.
+func (s *Server) isClockConfirmed() bool {
+	return !s.config.Clock.IsBehind() && !timeutil.IsFromTheFuture(s.now(), s.Time())
+}
+
 // HostTime returns the time of this server's host, whether it is trusted or not.
 func (s *Server) HostTime() time.Time { return s.now() }
 
@@ -66,10 +73,10 @@ func (s *Server) syncClock(ctx context.Context) error {
 		own := s.now().Round(0)
 		responses, _ := QueryAllProgress(ctx, s.config.Dialer, others, s.Epoch())
 		reports, isBehind := slices.Collect(maps.Values(responses)), s.config.Clock.IsBehind()
-		if isBehind {
-			s.yieldToTrustedClock(own, reports)
-		}
 		median, known := medianTime(own, !isBehind, reports)
+		if isBehind {
+			s.yieldToTrustedClock(own, median, reports)
+		}
 		switch before := s.clock.Load(); {
 		case known:
 			s.clock.Store(&clockReading{median, queriedAt})
@@ -88,8 +95,8 @@ func (s *Server) syncClock(ctx context.Context) error {
 
 // yieldToTrustedClock transfers leadership from this server, whose clock is behind, because the leader's
 // clock starts periodic jobs and dates all records.
-func (s *Server) yieldToTrustedClock(own time.Time, others []Progress) {
-	successor, found := successorByClock(own, others)
+func (s *Server) yieldToTrustedClock(own, median time.Time, others []Progress) {
+	successor, found := successorByClock(own, median, others)
 	if !found || !s.Leadership().Self {
 		return
 	}
@@ -99,22 +106,29 @@ func (s *Server) yieldToTrustedClock(own time.Time, others []Progress) {
 	}
 }
 
-// successorByClock returns a voter that can write, and trusts a clock that is clearly ahead of own.
-func successorByClock(own time.Time, others []Progress) (id cluster.ID, found bool) {
+// successorByClock returns a voter that can write, and trusts a clock that is clearly ahead of own, but
+// not far ahead of the median.
+func successorByClock(own, median time.Time, others []Progress) (id cluster.ID, found bool) {
 	for _, p := range others {
-		if p.Clock != 0 && time.Unix(0, p.Clock).Sub(own) > hosthealth.CriticalSkew && p.Disk == "" && !p.Rejoining && slices.Contains(p.Voters, p.Node) {
+		at := time.Unix(0, p.Clock)
+		isBetter := p.Clock != 0 && at.Sub(own) > hosthealth.CriticalSkew && !timeutil.IsFromTheFuture(at, median)
+		if isBetter && p.Disk == "" && !p.Rejoining && slices.Contains(p.Voters, p.Node) {
 			return p.Node, true
 		}
 	}
 	return id, false
 }
 
-// medianTime returns the median of the local time, if it is trusted, and the times that other servers
-// report, or the later of the two middle values. known is false if no other server reports a time.
+// medianTime returns the median of the local time and the times that other servers report, or the later
+// of the two middle values. If that is an untrusted clock, it returns the earliest trusted one. known is
+// false if no other server reports a time.
 func medianTime(own time.Time, trusted bool, others []Progress) (at time.Time, known bool) {
 	var all []time.Time
+	behind := 0
 	for _, remote := range others {
-		if remote.Clock != 0 {
+		if remote.ClockBehind {
+			behind++
+		} else if remote.Clock != 0 {
 			all = append(all, time.Unix(0, remote.Clock))
 		}
 	}
@@ -123,9 +137,11 @@ func medianTime(own time.Time, trusted bool, others []Progress) (at time.Time, k
 	}
 	if trusted {
 		all = append(all, own)
+	} else {
+		behind++
 	}
 	slices.SortFunc(all, time.Time.Compare)
-	return all[len(all)/2], true
+	return all[max(0, (behind+len(all))/2-behind)], true
 }
 
 const (

@@ -88,16 +88,27 @@ func TestClusterTimeOfASingleServerDoesNotGoBack(t *testing.T) {
 	if got := s.Time(); got.Before(before.Round(0)) {
 		t.Errorf("Time = %v, want %v or later", got, before)
 	}
-	if got := s.Progress().Clock; got != 0 {
-		t.Errorf("the server reports the time %v to others, want none", time.Unix(0, got))
+	if got := s.Progress(); got.Clock != 0 || !got.ClockBehind {
+		t.Errorf("the server reports %+v to others, want no time and ClockBehind", got)
 	}
 }
 
-func TestUntrustedClockHasNoVote(t *testing.T) {
-	now := time.Unix(1e9, 0)
-	others := []Progress{{Clock: now.UnixNano()}, {Clock: now.Add(time.Second).UnixNano()}, {}}
-	if at, known := medianTime(time.Unix(0, 0), false, others); !known || !at.Equal(now.Add(time.Second)) {
-		t.Errorf("medianTime = %v, %t; want the later of the two trusted clocks", at, known)
+func TestUntrustedClockCountsAsEarliestButIsNeverChosen(t *testing.T) {
+	now, past := time.Unix(1e9, 0), time.Unix(0, 0)
+	right, ahead, behind := Progress{Clock: now.UnixNano()}, Progress{Clock: now.AddDate(1, 0, 0).UnixNano()}, Progress{ClockBehind: true}
+	for _, c := range []struct {
+		own    time.Time
+		others []Progress
+	}{
+		{past, []Progress{right}},
+		{past, []Progress{right, behind}},
+		{past, []Progress{ahead, right}},
+		{now, []Progress{ahead, behind}},
+		{now.AddDate(1, 0, 0), []Progress{right, behind}},
+	} {
+		if at, known := medianTime(c.own, c.own != past, c.others); !known || !at.Equal(now) {
+			t.Errorf("%+v: medianTime = %v, %t; want %v", c, at, known, now)
+		}
 	}
 }
 
@@ -110,13 +121,14 @@ func TestLeaderWithAClockThatIsBehindChoosesASuccessor(t *testing.T) {
 		"a voter with a later time": {func(*Progress) {}, true},
 		"the same time":             {func(p *Progress) { p.Clock = own.Add(time.Second).UnixNano() }, false},
 		"an untrusted clock":        {func(p *Progress) { p.Clock = 0 }, false},
+		"a clock that is far ahead": {func(p *Progress) { p.Clock = own.AddDate(1, 0, 0).UnixNano() }, false},
 		"a non-voter":               {func(p *Progress) { p.Voters = nil }, false},
 		"a full disk":               {func(p *Progress) { p.Disk = "full" }, false},
 		"a rejoining server":        {func(p *Progress) { p.Rejoining = true }, false},
 	} {
 		p := Progress{Node: id, Voters: []cluster.ID{id}, Clock: own.Add(time.Hour).UnixNano()}
 		c.change(&p)
-		if got, found := successorByClock(own, []Progress{p}); found != c.want || found && got != id {
+		if got, found := successorByClock(own, own.Add(time.Hour), []Progress{p}); found != c.want || found && got != id {
 			t.Errorf("%s: successor %v, %t; want %t", name, got, found, c.want)
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/link"
@@ -139,6 +140,8 @@ func decideJoin(f joinState, a *Admission, now time.Time) ([]state.MetaSwap, err
 	switch {
 	case now.UnixNano() >= t.Expires:
 		return nil, joinTokenError(a.Role, "the token expired at "+formatTime(t.Expires))
+	case timeutil.IsFromTheFuture(time.Unix(0, t.Made), now):
+		return nil, joinTokenError(a.Role, "the token is dated "+formatTime(t.Made)+", so the leader's clock was wrong then, or is now")
 	case t.Limited && t.Uses == 0:
 		return nil, joinTokenError(a.Role, "the token has reached its use limit")
 	}
@@ -342,7 +345,7 @@ func (ca *caManager) createJoinToken(ctx context.Context, request string, r api.
 	now := ca.clock.Now()
 	request = cmp.Or(request, rand.Text())
 	err = ca.state.updateMeta(ctx, metaUpdate{now, request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
-		swaps, err := pruneAndRevokeTokens(sn, request, r, now)
+		swaps, err := pruneAndRevokeTokens(sn, request, r, now, ca.isClockConfirmed())
 		if err != nil || r.Role == api.RoleAll {
 			return swaps, err
 		}
@@ -415,16 +418,16 @@ func (ca *caManager) fillToken(out *api.JoinToken, authority *pki.Authority, t *
 	return nil
 }
 
-// pruneAndRevokeTokens returns the changes that delete long-expired tokens and, if requested,
-// revoke others.
-func pruneAndRevokeTokens(sn *state.Snapshot, request string, r api.JoinTokenRequest, now time.Time) (swaps []state.MetaSwap, err error) {
+// pruneAndRevokeTokens returns the changes that delete long-expired tokens if prune is set and, if
+// requested, revoke others.
+func pruneAndRevokeTokens(sn *state.Snapshot, request string, r api.JoinTokenRequest, now time.Time, prune bool) (swaps []state.MetaSwap, err error) {
 	valid := 0
 	for key, text := range sn.Metas(metakey.JoinTokenPrefix) {
 		var t tokenRecord
 		if err := json.Unmarshal(text, &t); err != nil {
 			return nil, fmt.Errorf("read %q from the state: %w", key, err)
 		}
-		if now.Sub(time.Unix(0, t.Expires)) > joinTokenRetention {
+		if prune && now.Sub(time.Unix(0, t.Expires)) > joinTokenRetention {
 			swaps = append(swaps, state.MetaSwap{Key: key, Old: text})
 			continue
 		}

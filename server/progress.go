@@ -35,6 +35,8 @@ type Progress struct {
 	Clock   int64        // its current time, in Unix nanoseconds; 0 if it does not trust its clock, or is too old to report it
 	Disk    string       `json:",omitempty"` // why it cannot write its log, or ""
 
+	// ClockBehind is set if its clock is behind its last known time.
+	ClockBehind bool `json:",omitempty"`
 	// StateIndex is the index of its state snapshot, which skips Raft's own entries. Older servers
 	// report 0.
 	StateIndex uint64
@@ -54,7 +56,7 @@ func (s *Server) Progress() Progress {
 	r, epoch := s.raftNode.raft, s.epochs.current()
 	p := Progress{Node: s.config.Identity.ID(), Applied: r.AppliedIndex(), Last: r.LastIndex(), Term: r.CurrentTerm(),
 		Epoch: epoch.Epoch, Known: max(epoch.Known, epoch.Epoch), Leader: s.Leadership().ID}
-	if !s.config.Clock.IsBehind() {
+	if p.ClockBehind = s.config.Clock.IsBehind(); !p.ClockBehind {
 		p.Clock = s.now().UnixNano()
 	}
 	p.StateIndex = s.Snapshot().Index()

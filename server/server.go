@@ -164,6 +164,7 @@ func (s *Server) initComponents() {
 		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, epochs: s.epochs,
 		identity:           c.Identity,
 		clock:              c.Clock,
+		isClockConfirmed:   s.isClockConfirmed,
 		leadership:         s.Leadership,
 		hasLiveSuccessor:   s.autopilot.hasLiveSuccessor,
 		handOverLeadership: s.autopilot.handOverLeadership,

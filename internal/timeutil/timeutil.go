@@ -69,3 +69,7 @@ func ClockStep(before, now time.Time) time.Duration {
 	}
 	return 0
 }
+
+// IsFromTheFuture reports whether a clock that was ahead has recorded a time. It allows an hour for
+// skew between hosts, and for the estimate of a node whose clock is behind.
+func IsFromTheFuture(recorded, now time.Time) bool { return recorded.Sub(now) > time.Hour }

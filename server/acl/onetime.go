@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
@@ -29,9 +30,10 @@ func PutOneTime(sn *state.Snapshot, o *OneTime, secret string) (state.MetaSwap, 
 	return putObject(sn, metakey.ACLOneTimePrefix+Digest(secret), o)
 }
 
-// IsExpired reports whether the token has expired at the given time.
+// IsExpired reports whether the token has expired at the given time. A token with an expiration time
+// also counts as expired if a clock that was ahead has dated it, because it would outlast its TTL.
 func IsExpired(t *cluster.ACLToken, now time.Time) bool {
-	return t.ExpirationTime != nil && !now.Before(*t.ExpirationTime)
+	return t.ExpirationTime != nil && (!now.Before(*t.ExpirationTime) || timeutil.IsFromTheFuture(t.CreateTime, now))
 }
 
 // CollectExpired returns the swaps that garbage collect a batch of the tokens and one-time tokens that
@@ -42,7 +44,7 @@ func CollectExpired(sn *state.Snapshot, before time.Time) ([]state.MetaSwap, err
 		if err != nil {
 			return nil, err
 		}
-		if IsExpired(&t.ACLToken, before) {
+		if t.ExpirationTime != nil && !before.Before(*t.ExpirationTime) { // not those from the future: this clock may be the wrong one
 			swaps = append(swaps, DropToken(sn, t.AccessorID)...)
 		}
 		if len(swaps) >= maxGCSwaps {

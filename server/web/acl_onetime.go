@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
@@ -57,7 +58,7 @@ func (a aclHandler) exchangeOneTimeToken(r *request) (writeResult, error) {
 			if err != nil {
 				return nil, err
 			}
-			if !a.Core.Time().Before(once.Ends) || once.Traded != "" {
+			if now := a.Core.Time(); !now.Before(once.Ends) || timeutil.IsFromTheFuture(once.Ends, now) || once.Traded != "" {
 				return nil, denial
 			}
 			once.Traded = r.requestID()

@@ -230,7 +230,7 @@ func TestConcurrentACLWriteIsRevalidated(t *testing.T) {
 func TestTokenExpiresByClusterTime(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "ExpirationTTL": "1h"}`))
-	for later, want := range map[time.Duration]int{-2 * 365 * 24 * time.Hour: 200, 59 * time.Minute: 200, time.Hour: 403, 2 * 365 * 24 * time.Hour: 403} {
+	for later, want := range map[time.Duration]int{-30 * time.Minute: 200, 59 * time.Minute: 200, time.Hour: 403, 2 * 365 * 24 * time.Hour: 403} {
 		w.clockOffset = later
 		if got := w.doAs(HostIdentity{Standing: Remote}, token.SecretID, "GET", "/v1/jobs", ""); got.Code != want {
 			t.Errorf("%v later: %d %s, want %d", later, got.Code, got.Body, want)
@@ -274,10 +274,32 @@ func TestOneTimeTokenWorksOnce(t *testing.T) {
 	if got := trade(late, "c"); got.Code != http.StatusForbidden {
 		t.Errorf("expired one-time token: %d %s, want 403", got.Code, got.Body)
 	}
+	w.clockOffset = -2 * time.Hour
+	if got := trade(late, "c"); got.Code != http.StatusForbidden {
+		t.Errorf("one-time token from a clock that was ahead: %d %s, want 403", got.Code, got.Body)
+	}
 	w.clockOffset = 0
 	w.doAs(root, "", "DELETE", "/v1/acl/token/"+token.AccessorID, "")
 	if got := trade(orphan, "d"); got.Code != http.StatusForbidden {
 		t.Errorf("one-time token of a deleted token: %d %s, want 403", got.Code, got.Body)
+	}
+}
+
+func TestTokenFromAClockThatWasAheadDoesNotOutlastItsTTL(t *testing.T) {
+	w := newACLTestAPI(t, nil)
+	w.clockOffset = 365 * 24 * time.Hour
+	create := func(ttl string) string {
+		return decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "ExpirationTTL": "`+ttl+`"}`)).SecretID
+	}
+	want := map[string]int{create("1h"): http.StatusForbidden, create(""): http.StatusOK}
+	w.clockOffset = 0
+	for secret, status := range want {
+		if got := w.doAs(HostIdentity{Standing: Remote}, secret, "GET", "/v1/jobs", ""); got.Code != status {
+			t.Errorf("got %d %s, want %d", got.Code, got.Body, status)
+		}
+	}
+	if swaps, err := acl.CollectExpired(w.Snapshot(), time.Now()); err != nil || len(swaps) != 0 {
+		t.Errorf("CollectExpired = %d keys, %v; want none", len(swaps), err)
 	}
 }
 

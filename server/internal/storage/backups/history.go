@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
@@ -88,7 +89,7 @@ func FindLapse(sn *state.Snapshot, v *cluster.Volume, now time.Time) (_ Lapse, d
 		return NoLapse, due
 	}
 	due = time.Unix(0, max(v.CreateTime, p.ModifyTime))
-	if h.Newest != nil && time.Unix(0, h.Newest.At).Sub(now) < time.Hour { // otherwise its node's clock was ahead
+	if h.Newest != nil && !timeutil.IsFromTheFuture(time.Unix(0, h.Newest.At), now) {
 		if next := p.Next(time.Unix(0, h.Newest.At)); next.After(due) {
 			due = next
 		}
