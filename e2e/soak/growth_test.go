@@ -3,6 +3,8 @@
 package soak
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -62,7 +64,7 @@ func TestGrowthLevelsOff(t *testing.T) {
 	s := newSoak(t, fleet.Both)
 	h := s.hosts[0]
 	agent := h.Agent()
-	var memory, disk []int64
+	var memory, heap, disk []int64
 	for done := 0; done < *deploymentsFlag; {
 		must(t, s.deployBatch(done))
 		done += growthProjects * growthBatch
@@ -78,9 +80,11 @@ func TestGrowthLevelsOff(t *testing.T) {
 		profile, err := h.CLI(t.Context(), "operator", "api", "/v1/agent/pprof/heap?gc=1")
 		must(t, err)
 		must(t, os.WriteFile(filepath.Join(s.outputDir, fmt.Sprintf("heap-%d.pprof", done)), []byte(profile), 0o644))
-		memory, disk = append(memory, resident), append(disk, diskUsage(h.Data()))
-		t.Logf("%d deployments: %.1f MiB of memory (agent: %.1f), %.1f MiB of data (server: %.1f)",
-			done, mib(resident), mib(ofAgent), mib(disk[len(disk)-1]), mib(diskUsage(filepath.Join(h.Data(), "server"))))
+		live, err := liveHeap(t.Context(), h)
+		must(t, err)
+		memory, heap, disk = append(memory, resident), append(heap, live), append(disk, diskUsage(h.Data()))
+		t.Logf("%d deployments: %.1f MiB of memory (agent: %.1f, live heap: %.1f), %.1f MiB of data (server: %.1f)",
+			done, mib(resident), mib(ofAgent), mib(live), mib(disk[len(disk)-1]), mib(diskUsage(filepath.Join(h.Data(), "server"))))
 		s.checkHistory()
 	}
 	if h.Agent() != agent {
@@ -89,7 +93,7 @@ func TestGrowthLevelsOff(t *testing.T) {
 	if snapshots, _ := filepath.Glob(filepath.Join(h.Data(), "server/snapshots/*")); len(snapshots) == 0 {
 		t.Error("the Raft log was never compacted: run more deployments")
 	}
-	if err := errors.Join(levelsOff("memory", memory), levelsOff("the data directory", disk)); err != nil {
+	if err := errors.Join(levelsOff("memory", memory), levelsOff("the live heap", heap), levelsOff("the data directory", disk)); err != nil {
 		t.Error(err)
 	}
 }
@@ -153,6 +157,19 @@ func anonymousMemory(pids []int) (total int64, err error) {
 		return 0, errors.New("measure memory: no agent is running")
 	}
 	return total, nil
+}
+
+var heapAllocLine = regexp.MustCompile(`# HeapAlloc = (\d+)`)
+
+// liveHeap returns the agent's heap after a collection. It shows a leak sooner than the private memory,
+// which also has garbage and fragmentation.
+func liveHeap(ctx context.Context, h *host) (int64, error) {
+	text, err := h.CLI(ctx, "operator", "api", "/v1/agent/pprof/heap?gc=1&debug=1")
+	match := heapAllocLine.FindStringSubmatch(text)
+	if err != nil || match == nil {
+		return 0, fmt.Errorf("read the heap profile: %w", cmp.Or(err, errors.New("it has no HeapAlloc")))
+	}
+	return strconv.ParseInt(match[1], 10, 64)
 }
 
 // diskUsage returns the space of the files below a directory, without the mounts of tasks.
