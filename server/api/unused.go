@@ -43,6 +43,8 @@ type Unused struct {
 	Size *int64
 	// Requires has the kinds of the listed objects that must be removed before a project's record.
 	Requires []UnusedKind `json:",omitempty"`
+	// Forbidden is set if the caller may not prune the object.
+	Forbidden bool `json:",omitempty"`
 }
 
 // Unused lists the unused objects of one namespace or all, as far as the caller may read them.

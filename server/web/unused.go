@@ -4,6 +4,7 @@ package web
 
 import (
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
@@ -20,6 +21,10 @@ func (h *apiHandler) unusedEndpoints() map[api.Route]endpoint {
 }
 
 func (h *apiHandler) listUnused(r *request, sn *state.Snapshot) (readResult, error) {
+	if r.namespace != cluster.AllNamespaces && !r.canList(acl.Resource{Namespace: r.namespace}) {
+		return readResult{}, cluster.Errorf(cluster.CodeForbidden, "Permission denied: the list of unused objects needs the capability %q for all jobs of namespace %q: "+
+			"an administrator can grant it with `cluster access`", api.ReadJob, r.namespace)
+	}
 	keys := []state.Key{state.ImagesKey(), state.MetasKey(metakey.VariablePrefix), state.MetasKey(metakey.ProjectPrefix),
 		state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Volumes), state.TableKey(state.Nodes)}
 	return readResult{keys, func(api.Meta) (any, error) {
@@ -34,12 +39,25 @@ func (h *apiHandler) listUnused(r *request, sn *state.Snapshot) (readResult, err
 			}
 			for _, item := range all {
 				if item.ID.IsZero() || r.authorizer.May(api.ReadVolume, acl.Resource{Namespace: item.Namespace}) {
+					item.Forbidden = !mayPrune(r.authorizer, item)
 					visible = append(visible, item)
 				}
 			}
 		}
 		return visible, nil
 	}}, nil
+}
+
+// mayPrune is stricter than the deletion of a single volume, whose capability covers the whole namespace:
+// the token of one project must not delete the data of others in bulk.
+func mayPrune(a *acl.Authorizer, item api.Unused) bool {
+	switch item.Kind {
+	case api.UnusedImage:
+		return a.May(api.ImageDelete.Needs, imageResource(item.Namespace, item.Name))
+	case api.UnusedProject:
+		return a.Variable(api.DestroyVariable, item.Namespace, project.RecordPath(item.Name))
+	}
+	return a.May(api.DeleteVolume, acl.Resource{Namespace: item.Namespace}) && (item.Kind == api.UnusedAnonymousVolume || a.Volume(item.Name, true))
 }
 
 // nodeOfMeasuredVolume finds the volume only in the request's namespace, for which the caller's rights

@@ -21,16 +21,29 @@ func TestUnusedObjectsAreShownOnlyToTheirReaders(t *testing.T) {
 	swap, _ := w.Snapshot().PutImage(&cluster.PushedImage{Namespace: "prod", Name: "docker.io/library/app:1"})
 	w.apply(&state.SwapMeta{Swaps: []state.MetaSwap{swap}})
 	w = w.requireAuth(map[string]string{
-		"all":     `namespace "*" { policy = "read" }`,
-		"jobs":    `namespace "prod" { capabilities = ["read-job"] }`,
+		"all":  `namespace "*" { policy = "read" }`,
+		"jobs": `namespace "prod" { capabilities = ["read-job"] }`,
+		"one job": `namespace "prod" {
+			job "web" { policy = "read" }
+		}`,
 		"default": `namespace "default" { policy = "read" }`,
+		"project": `namespace "prod" { policy = "write" }
+			host_volume "shop_*" { policy = "write" }`,
+		"team": `namespace "prod" { policy = "write" }
+			host_volume "*" { policy = "write" }`,
 	})
+	for token, want := range map[string]int{"all": 2, "project": 1, "team": 0} {
+		if body := w.expect(token, "GET /v1/unused?namespace=prod", "", 200, ""); strings.Count(body, `"Kind"`) != 2 || strings.Count(body, `"Forbidden"`) != want {
+			t.Errorf("%s sees %s, want two objects, of which %d are forbidden", token, body, want)
+		}
+	}
 	for token, want := range map[string]int{"all": 2, "jobs": 1, "default": 0} {
 		if body := w.expect(token, "GET /v1/unused?namespace=*", "", 200, ""); strings.Count(body, `"Kind"`) != want {
 			t.Errorf("%s sees %s, want %d objects", token, body, want)
 		}
 	}
 	w.expect("all", "GET /v1/unused", "", 200, "[]")
+	w.expect("one job", "GET /v1/unused?namespace=prod", "", 403, "for all jobs")
 	w.expect("default", "GET "+api.VolumeSizeRead.URL(id.String())+"?node_id="+nodeID.String(), "", 404, `in namespace "default"`)
 }
 

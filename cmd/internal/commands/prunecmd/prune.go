@@ -71,7 +71,7 @@ func (p *pruner) run() error {
 	if err := p.list(); err != nil {
 		return err
 	}
-	selected := slices.DeleteFunc(slices.Clone(p.output.Items), func(it *item) bool { return len(it.NeedsFlags) > 0 })
+	selected := slices.DeleteFunc(slices.Clone(p.output.Items), func(it *item) bool { return it.Forbidden || len(it.NeedsFlags) > 0 })
 	if !p.WantsStructured() {
 		p.printItems()
 	}
@@ -139,7 +139,9 @@ func (p *pruner) printItems() {
 		} else if !it.ID.IsZero() {
 			size = "unknown"
 		}
-		if len(it.NeedsFlags) > 0 {
+		if it.Forbidden {
+			action = "keep: no permission"
+		} else if len(it.NeedsFlags) > 0 {
 			action = "keep: needs " + strings.Join(it.NeedsFlags, " ")
 		}
 		rows = append(rows, []string{kindName(it.Kind), it.Name, it.Namespace, cmp.Or(it.NodeName, "-"), size, action})

@@ -79,6 +79,7 @@ func TestPruneDeletesOnlyWhatWasConfirmedAndIsStillUnused(t *testing.T) {
 		"volumes":       {"-yes -volumes", nil, 0, "image volume anonymous-volume", "Removed project record shop\nTotal reclaimed space: 3"},
 		"old copies":    {"-yes -old-copies", nil, 0, "image old-copy", "Removed old copy data"},
 		"refused":       {"-yes -volumes", func(c *testCluster) { c.refused = "volume" }, 1, "image anonymous-volume", "record shop: its project still has data"},
+		"no permission": {"-yes -old-copies", func(c *testCluster) { c.unused[3].Forbidden = true }, 0, "image", "keep: no permission"},
 		"came into use": {"-yes -old-copies", func(c *testCluster) { c.onListed = func() { c.unused = c.unused[:3] } }, 1, "image", "come into use"},
 		"pushed again":  {"-yes", func(c *testCluster) { c.onListed = func() { c.unused[0].PushTime++ } }, 1, "", "has changed"},
 		"replaced":      {"-yes -old-copies", func(c *testCluster) { c.onListed = func() { c.unused[3].ID[0]++ } }, 1, "image", "has changed"},
