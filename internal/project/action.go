@@ -72,7 +72,7 @@ func (f JobFacts) restart() Restart {
 	case f.Recreate:
 		return Restart{Cause: RestartRequested}
 	case len(f.ChangedSecrets) > 0:
-		return Restart{RestartSecrets, f.ChangedSecrets}
+		return Restart{RestartSecrets, ItemNames(f.ChangedSecrets)}
 	case len(f.ReseededPaths) > 0:
 		return Restart{RestartReseed, f.ReseededPaths}
 	case len(f.ReplacedDependencies) > 0:

@@ -37,10 +37,11 @@ func itemKeys(job *cluster.Job, stored map[string]string) map[string]string {
 }
 
 // RevertedValues returns the sorted names of the values that change if target replaces current. stored is
-// the job's variable. A Kubernetes workload has none, because its Secrets stay current.
+// the job's variable. The Secrets of a Kubernetes workload stay current, so it has only its other
+// environment variables, such as those from a ConfigMap.
 func RevertedValues(target, current *cluster.Job, stored map[string]string) (names []string) {
 	if target.Meta[cluster.MetaKubeObject] != "" {
-		return nil
+		return changedLiterals(target, current)
 	}
 	before, after := itemKeys(current, stored), itemKeys(target, stored)
 	all := maps.Clone(before)
@@ -49,6 +50,38 @@ func RevertedValues(target, current *cluster.Job, stored map[string]string) (nam
 		if before[name] == "" || after[name] == "" || stored[before[name]] != stored[after[name]] {
 			names = append(names, name)
 		}
+	}
+	return names
+}
+
+// changedLiterals returns the sorted names of the environment variables that differ between two versions
+// of a job, except those that refer to its variable.
+func changedLiterals(a, b *cluster.Job) (names []string) {
+	literalsOf := func(job *cluster.Job) map[[2]string]string {
+		all := map[[2]string]string{}
+		for _, t := range Tasks(job) {
+			for name, value := range t.Env {
+				if !strings.Contains(value, "${secret.") {
+					all[[2]string{t.Name, name}] = "=" + value // also an empty value differs from none
+				}
+			}
+		}
+		return all
+	}
+	before, after := literalsOf(a), literalsOf(b)
+	for _, key := range slices.Concat(slices.Collect(maps.Keys(before)), slices.Collect(maps.Keys(after))) {
+		if before[key] != after[key] {
+			names = append(names, key[1])
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// ItemNames returns the keys of items without the suffixes of their secret versions.
+func ItemNames(keys []string) (names []string) {
+	for _, key := range keys {
+		names = append(names, versionSuffix().ReplaceAllString(key, ""))
 	}
 	return names
 }

@@ -34,6 +34,12 @@ func TestRevertedValuesAreThoseThatDiffer(t *testing.T) {
 	if got := RevertedValues(workloadReading(before...), workloadReading(after...), stored); got != nil {
 		t.Errorf("a workload reverts %q, want no Secret", got)
 	}
+	earlier, current := workloadReading(before...), workloadReading(after...)
+	maps.Copy(earlier.TaskGroups[0].Tasks[0].Env, map[string]string{"MODE": "one", "PORT": "80", "EMPTY": ""})
+	maps.Copy(current.TaskGroups[0].Tasks[0].Env, map[string]string{"MODE": "two", "PORT": "80"})
+	if got, want := RevertedValues(earlier, current, stored), []string{"EMPTY", "MODE"}; !slices.Equal(got, want) {
+		t.Errorf("a workload reverts %q, want %q", got, want)
+	}
 }
 
 func TestEarlierWorkloadGetsCurrentSecrets(t *testing.T) {
