@@ -46,6 +46,7 @@ const (
 	CauseCrashLoop        CauseCode = "crash-loop"    // a task keeps exiting
 	CauseTaskFailed       CauseCode = "task-failed"   // a task failed and is not restarted on its node
 	CauseCheckFailing     CauseCode = "check-failing" // an allocation is running, but its health checks fail
+	CauseRouteRefused     CauseCode = "route-refused" // nothing listens on the port of a route
 	// an allocation is running, but did not become healthy in time
 	CauseUnhealthy        CauseCode = "unhealthy"
 	CauseWaitsForVariable CauseCode = "waits-for-variable" // data for a template or secret is missing
@@ -81,7 +82,8 @@ var causeSummaries = []struct {
 	{CauseDeadlineExceeded, "its deadline has passed"},
 	{CauseImageMissing, "its image is unavailable"}, {CauseFileMissing, "an artifact cannot be downloaded"}, {CauseStartFailed, "it fails to start"},
 	{CauseOutOfMemory, "it runs out of memory"}, {CauseCrashLoop, "it is in a crash loop"}, {CauseTaskFailed, "it has failed"},
-	{CauseCheckFailing, "its health checks are failing"}, {CauseUnhealthy, "it did not become healthy in time"},
+	{CauseCheckFailing, "its health checks are failing"}, {CauseRouteRefused, "it refuses the ingress's connections"},
+	{CauseUnhealthy, "it did not become healthy in time"},
 	{CauseWaitsForVariable, "it is waiting for template or secret data"}, {CauseWaitsForOther, "it is waiting for a dependency"},
 	{CauseHeldUp, "its next launch is blocked"}, {CauseLaunchFailed, "its latest launch is unhealthy"}, {CauseRolloutFailed, "its latest deployment failed"},
 	{CauseNotPromoted, "its canaries are awaiting promotion"}, {CausePaused, "its deployment is paused"}, {CauseStarting, "it is starting"}, {CauseDeploying, "its deployment is in progress"}, {CausePlanning, "it is being scheduled"},

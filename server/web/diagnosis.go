@@ -24,24 +24,30 @@ func (h *apiHandler) readJobDiagnosis(r *request, sn *state.Snapshot) (readResul
 			addStorage(r, sn, e)
 			e.Preemptor = func(id cluster.ID) *cluster.Allocation { return readableAlloc(r, sn, id) }
 		}).Diagnose()
-		d.Notes = append(d.Notes, h.refusedRouteNotes(j)...)
+		if source, ok := h.Core.(interface{ RefusedRoutes() []api.Problem }); ok {
+			flagRefusedRoutes(d, source.RefusedRoutes())
+		}
 		return h.flagOutdated(h.flagBlockedRestart(r, sn, j, d))
 	}, keys...)
 }
 
-// refusedRouteNotes says why a job serves no visitors although its allocations are healthy.
-func (h *apiHandler) refusedRouteNotes(j *cluster.Job) (notes []string) {
-	source, ok := h.Core.(interface{ RefusedRoutes() []api.Problem })
-	if !ok {
-		return nil
-	}
-	for _, p := range source.RefusedRoutes() {
-		if p.Namespace == j.Namespace && p.JobID == j.ID {
-			notes = append(notes, p.Title+"; "+p.Detail)
+// flagRefusedRoutes marks a job as unhealthy if it serves no visitors although its allocations are healthy.
+func flagRefusedRoutes(d *cluster.Diagnosis, refused []api.Problem) {
+	for _, p := range refused {
+		if p.Namespace != d.Namespace || p.JobID != d.JobID {
+			continue
 		}
+		if d.Condition != cluster.ConditionUnhealthy {
+			d.Condition, d.Code, d.Since = cluster.ConditionUnhealthy, cluster.CauseRouteRefused, 0
+			d.Text = d.JobID + " is running, but refuses the ingress's connections"
+		}
+		at := len(d.Causes)
+		if d.Code == cluster.CauseRouteRefused {
+			at = 0
+		}
+		d.Causes = slices.Insert(d.Causes, at, cluster.Cause{Code: cluster.CauseRouteRefused, Text: p.Title, Details: []string{p.Detail},
+			Remedies: []cluster.Remedy{{Text: p.Remedy}, {Command: p.Command, Text: "lists the routes with their ports"}}})
 	}
-	slices.Sort(notes)
-	return notes
 }
 
 // addStorage adds the volumes and pushed images that the caller may read.

@@ -89,3 +89,23 @@ func TestDiagnosisOfLeaderThatCannotWrite(t *testing.T) {
 		t.Errorf("listed condition = %s, want %s", got, cluster.ConditionUnhealthy)
 	}
 }
+
+func TestJobWithARefusedRouteIsUnhealthy(t *testing.T) {
+	refused := []api.Problem{{Namespace: "default", JobID: "web", Title: "port 80"}}
+	for _, c := range []struct {
+		before cluster.Diagnosis
+		want   cluster.CauseCode
+		causes int
+	}{
+		{cluster.Diagnosis{Namespace: "default", JobID: "web", Code: cluster.CauseNone}, cluster.CauseRouteRefused, 1},
+		{cluster.Diagnosis{Namespace: "prod", JobID: "web", Code: cluster.CauseNone}, cluster.CauseNone, 0},
+		{cluster.Diagnosis{Namespace: "default", JobID: "web", Condition: cluster.ConditionUnhealthy, Code: cluster.CauseNoRoom,
+			Causes: []cluster.Cause{{Code: cluster.CauseNoRoom}}}, cluster.CauseNoRoom, 2},
+	} {
+		d := c.before
+		flagRefusedRoutes(&d, refused)
+		if d.Code != c.want || len(d.Causes) != c.causes || c.causes > 0 && (d.Causes[0].Code != c.want || d.Condition != cluster.ConditionUnhealthy) {
+			t.Errorf("%+v: got %+v, want %s and %d causes", c.before, d, c.want, c.causes)
+		}
+	}
+}

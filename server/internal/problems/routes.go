@@ -61,8 +61,8 @@ func (f *finder) findRefusedRoutes() {
 			}
 		}
 	}
-	for key, faults := range byGroup {
-		f.add(key, f.refusedRoute(faults))
+	for _, key := range slices.Sorted(maps.Keys(byGroup)) {
+		f.add(key, f.refusedRoute(byGroup[key]))
 	}
 }
 
