@@ -86,6 +86,29 @@ func ItemNames(keys []string) (names []string) {
 	return names
 }
 
+// KeepingNode returns a copy of an earlier version whose constraints on a node's name or ID are those of
+// the current version. A rollback moves no data, so the job must stay with it.
+func KeepingNode(target, current *cluster.Job) *cluster.Job {
+	keep := func(earlier, now []cluster.Constraint) (kept []cluster.Constraint) {
+		for _, c := range earlier {
+			if c.Operand != "=" || c.LTarget != "${node.unique.name}" && c.LTarget != "${node.unique.id}" {
+				kept = append(kept, c)
+			} else if i := slices.IndexFunc(now, func(pin cluster.Constraint) bool { return pin.Operand == "=" && pin.LTarget == c.LTarget }); i >= 0 {
+				kept = append(kept, now[i])
+			}
+		}
+		return kept
+	}
+	next := *target
+	next.TaskGroups = slices.Clone(target.TaskGroups)
+	for i, g := range next.TaskGroups {
+		if now := current.Group(g.Name); now != nil {
+			next.TaskGroups[i].Constraints = keep(g.Constraints, now.Constraints)
+		}
+	}
+	return &next
+}
+
 // secretKeys is like itemKeys for the values that a Kubernetes workload has from Secrets.
 func secretKeys(job *cluster.Job, stored map[string]string) map[string]string {
 	if job.Meta[cluster.MetaKubeObject] == "" {

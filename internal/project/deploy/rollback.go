@@ -234,13 +234,16 @@ func (p *rollbackPlanner) admit(job *cluster.Job, stateful bool) bool {
 
 func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *cluster.Job) (obstacle string, _ error) {
 	next := target.KeepingScaled(current).Spec()
+	stateful := p.changesData(current) || p.changesData(target)
+	if stateful {
+		next = project.KeepingNode(next, current)
+	}
 	next.Stop, next.HostAccess = current.Stop && !p.record.HasStopped(current), current.HostAccess
 	differs := cluster.Diff(current, next, false).Type != cluster.DiffNone
 	if differs && project.RunsOnlyOnce(current) {
 		p.warnf("%s has already run, and its earlier version does not run again", current.Meta[cluster.MetaKubeObject])
 		return "", nil
 	}
-	stateful := p.changesData(current) || p.changesData(target)
 	stored := new(cluster.Variable)
 	if len(project.UsedItems(target))+len(project.UsedItems(current)) > 0 {
 		var err error

@@ -203,6 +203,32 @@ func TestRollbackKeepsPinOfStatefulJob(t *testing.T) {
 	})
 }
 
+// A restore on another node, or `up --node`, changes the pin after the earlier revision.
+func TestRollbackLeavesStatefulJobOnTheNodeOfItsData(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		deploy := func(version string, node cluster.ID) {
+			f.write("compose.yaml", strings.NewReplacer("VERSION", version, "NODE", nodeNames[node]).Replace(`services:
+  files: {image: app, command: [VERSION], volumes: ['/srv/no-such-shop:/srv'], x-cluster: {node: NODE}}
+  worker: {image: app, x-cluster: {node: NODE}}
+`))
+			f.must(f.newRun().upWith(project.Request{Node: node}))
+		}
+		deploy("one", nodeA)
+		before := f.versions()
+		deploy("two", nodeB)
+		f.rollBack(RollbackRequest{Jobs: before})
+		for id, want := range map[string]string{"shop-files": "b", "shop-worker": "a"} {
+			pin := cluster.Constraint{LTarget: "${node.unique.name}", Operand: "=", RTarget: want}
+			if got := f.job(id).TaskGroups[0].Constraints; !slices.Contains(got, pin) {
+				t.Errorf("constraints of %s = %v, want %v", id, got, pin)
+			}
+		}
+		if spec := toJSON(t, f.job("shop-files")); !strings.Contains(spec, `"one"`) || strings.Contains(spec, nodeA.String()) {
+			t.Errorf("shop-files = %s, want its earlier command, without the ID of node a", spec)
+		}
+	})
+}
+
 // This is the sequence that restores a backup: stop, roll back, start.
 func TestRollbackOfStoppedProjectLeavesMigrationToTheStart(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
