@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/hosthealth"
@@ -110,6 +111,9 @@ func (f *finder) addHostProblem(r reportedFault) {
 		return
 	}
 	p.Severity, p.Object, p.NodeID, p.Since = severity(r.Critical), f.nodeName(r.node), r.node, fromSeconds(r.Since)
+	if f.hasFault(r.node, cluster.FaultClockBehind) || f.hasFault(r.node, cluster.FaultClock) { // that clock has dated the fault
+		p.Since = time.Time{}
+	}
 	p.Title, p.Detail = fmt.Sprintf(p.Title, p.Object), r.Text
 	if r.Kind == cluster.FaultTunnel || r.Kind == cluster.FaultIngress { // their processes need the data directory
 		p.CausedBy = diskProblem(f.Snapshot.Node(r.node))

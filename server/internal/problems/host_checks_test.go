@@ -40,6 +40,14 @@ func TestEachHostFaultIsAProblem(t *testing.T) {
 	}
 }
 
+func TestWrongClockDatesNoProblem(t *testing.T) {
+	c := newTestCluster(t)
+	c.setFaults(nodeB, cluster.NodeFault{Kind: cluster.FaultClockBehind, Critical: true, Since: 111})
+	if got := c.expect("clock-skew critical")[0].Since; !got.IsZero() {
+		t.Errorf("since %v, want no date", got)
+	}
+}
+
 func TestBlockedTunnelIsOneProblem(t *testing.T) {
 	c := newTestCluster(t)
 	to := func(peer cluster.ID, command string) cluster.NodeFault {
