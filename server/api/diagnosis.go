@@ -92,6 +92,7 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 	case newest == nil:
 		return []string{fmt.Sprintf("None of the %d known servers is reachable: %s.", known, strings.Join(missing, ", ")),
 			"Tasks keep running, and DNS is served from gossip data. Start the server agents, or fix the network connection to them.",
+			"Servers also refuse a node that was removed from the cluster. To join again, stop its agent and run `cluster node repair -yes -join TOKEN`.",
 			AddressChangeAdvice + "."}, false
 	case !v.Leader.IsZero() && len(missing) == 0:
 		return behind, true

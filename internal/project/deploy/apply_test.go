@@ -52,6 +52,18 @@ func TestApplyRefusesStalePlan(t *testing.T) {
 	}
 }
 
+func TestPlanSaysThatTheNodeOfTheHostPathsWasRemoved(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", "services:\n  files: {image: app, volumes: ['/srv/no-such-shop:/srv']}")
+		f.must(f.newRun().upWith(project.Request{Node: nodeA}))
+		r := f.newRun()
+		r.connection.removed = nodeA
+		if _, err := r.plan(project.Request{}); err == nil || !strings.Contains(err.Error(), "node a (0a000000), which was removed") {
+			t.Errorf("plan = %v, want an error about the removed node", err)
+		}
+	})
+}
+
 func TestApplyRefusesUnconfirmedPlan(t *testing.T) {
 	for want, request := range map[project.ConfirmationKind]project.Request{
 		project.ConfirmOrigin:       {Origin: project.Origin{Kind: project.FromRepository, Location: home.Location}},

@@ -34,6 +34,7 @@ type fakeClient struct {
 	volumeErr  error                          // of reading a volume
 	unreadable string                         // the path of a variable
 	checks     map[string]cluster.CheckStatus // of every allocation
+	removed    cluster.ID                     // a node
 	paused     []string                       // tasks
 	offline    atomic.Bool
 	reads      atomic.Int64
@@ -284,6 +285,9 @@ func (c *fakeClient) Nodes(ctx context.Context, _ api.Query) ([]api.NodeListStub
 }
 
 func (c *fakeClient) Node(ctx context.Context, id cluster.ID, _ api.Query) (*cluster.Node, api.Meta, error) {
+	if id == c.removed {
+		return nil, api.Meta{}, errNotFound
+	}
 	return &cluster.Node{ID: id, Name: nodeNames[id], Status: cluster.NodeStatusReady}, api.Meta{}, c.reach(ctx)
 }
 

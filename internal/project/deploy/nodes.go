@@ -151,13 +151,21 @@ func (p *planner) checkPinnedNode(ctx context.Context, requested cluster.ID) err
 	case p.plan.Record.Node.IsZero():
 		return nil
 	case !requested.IsZero() && requested != p.plan.Record.Node:
+		earlier, name := p.record.NodeName, p.nodeName(ctx, requested)
+		if earlier == name { // a replacement
+			earlier, name = earlier+" ("+p.plan.Record.Node.Short()+")", name+" ("+requested.Short()+")"
+		}
 		p.plan.Record.Node = cluster.ID{}
 		p.confirm(project.ConfirmNode, "The data in the project's host paths stays on node %s unless you have copied it. "+
-			"Use node %s from now on?", p.record.NodeName, p.nodeName(ctx, requested))
+			"Use node %s from now on?", earlier, name)
 		return nil
 	}
 	node, _, err := p.client.Node(ctx, p.plan.Record.Node, api.Query{})
-	if isNotFound(err) || err == nil && !node.Alive() {
+	if isNotFound(err) {
+		return cluster.Errorf(cluster.CodeUnavailable, "the data in the host paths of project %q was on node %s (%s), which was removed from the cluster, "+
+			"so nothing was changed: restore the data on another node and pass %s", p.config.Name, p.record.NodeName, p.plan.Record.Node.Short(), p.config.Terms.Node)
+	}
+	if err == nil && !node.Alive() {
 		return cluster.Errorf(cluster.CodeUnavailable, "node %s has the data in the host paths of project %q "+
 			"and is down, so nothing was changed: "+
 			"start it, or restore the data on another node and pass %s", p.record.NodeName, p.config.Name, p.config.Terms.Node)

@@ -65,11 +65,16 @@ func (f *finder) servers() []api.RaftServer {
 func (f *finder) addDownNode(id cluster.ID, since time.Time, critical bool) {
 	f.down[id] = since
 	name := f.nodeName(id)
+	advice := "Start the host and its agent. " + f.addressAdvice() + "If it will never return, "
+	for other, m := range f.Members {
+		if other != id && m.Name == name && m.State == cluster.MemberAlive {
+			advice = "Another node with that name is running. If that has replaced it, "
+		}
+	}
 	f.add(id.String(), api.Problem{Code: api.ProblemNodeDown, Severity: severity(critical), Object: name, NodeID: id, Since: since,
 		Title:  "Node " + name + " is down",
 		Detail: "its host is off, its network is disconnected, or its agent has stopped",
-		Remedy: "Start the host and its agent. " + f.addressAdvice() + "If it will never return, " + f.restoreFirst(id) +
-			"remove it with `cluster operator member remove " + id.Short() + "`"})
+		Remedy: advice + f.restoreFirst(id) + "remove it with `cluster operator member remove " + id.Short() + "`"})
 }
 
 // addressAdvice returns a sentence about changed addresses if this server sees no other node, and

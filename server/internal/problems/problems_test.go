@@ -186,6 +186,15 @@ func TestDownNodeSeverity(t *testing.T) {
 	c.expect("volume-unavailable critical")
 }
 
+func TestReplacedNodeNeedNotBeStarted(t *testing.T) {
+	c := newTestCluster(t)
+	c.setStatus(nodeB, cluster.NodeStatusDown)
+	c.register(cluster.ID{0xf}, "b", func(*cluster.Node) {})
+	if got := c.expect("node-down")[0].Remedy; !strings.HasPrefix(got, "Another node with that name") || !strings.Contains(got, "remove "+nodeB.Short()) {
+		t.Errorf("remedy = %q, want the removal of the old node", got)
+	}
+}
+
 func TestVolumeDeletionIsNotDataLoss(t *testing.T) {
 	c := newTestCluster(t)
 	c.putVolume(cluster.Volume{ID: cluster.ID{1}, Name: "rows", NodeID: nodeB})

@@ -178,8 +178,8 @@ func blankReplacement(lost *cluster.Volume, node, id cluster.ID) cluster.Volume 
 }
 
 // replacementNode is the node that v names, or else one that can run the allocations of lost. It
-// prefers a node that has their other volumes, which may have been restored a moment ago, and then
-// one that continues the backups.
+// prefers a node that has their other volumes, which may have been restored a moment ago, then a new
+// node with the name to which they are pinned, and then one that continues the backups.
 func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node, error) {
 	volumes := slices.Collect(sn.Volumes(cluster.AllNamespaces))
 	if !v.NodeID.IsZero() {
@@ -188,7 +188,8 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 	var rejection error // an example
 	nodes, companions := nodesWithoutCopy(sn, v), map[string]bool{}
 	nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool { return lost.Replication.StoredOn(n.ID) })
-	for _, a := range lastUsers(sn, lost) {
+	users := lastUsers(sn, lost)
+	for _, a := range users {
 		nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool {
 			obstacle := obstacleAfterRepin(a, n)
 			if obstacle != "" && n.Ready() && n.ID != lost.NodeID {
@@ -205,8 +206,11 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 			return (other.NodeID == n.ID || other.Replication.StoredOn(n.ID)) && other.Namespace == v.Namespace && companions[other.Name]
 		})
 	})
+	pinned := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
+		return !slices.ContainsFunc(users, func(a *cluster.Allocation) bool { return isPinnedTo(a.Job, n.Name) })
+	})
 	backedUp := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return !backups.ContinuesOn(sn, v, n) })
-	target, err := chooseNode(sn, v, preferred, backedUp, nodes)
+	target, err := chooseNode(sn, v, preferred, pinned, backedUp, nodes)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeRejected, "no other node suits the volume and its jobs, so nothing was "+
 			"changed: add a node, or choose one with -node (%v)", cmp.Or(rejection, err))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/storage/replicas/replicastest"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -83,6 +84,22 @@ func TestOnlyTheNamePinOfAComposeJobMoves(t *testing.T) {
 		if got := repinned(job, "b").TaskGroups[0].Constraints[0].RTarget; got != c.want {
 			t.Errorf("%+v: node = %s, want %s", c, got, c.want)
 		}
+	}
+}
+
+func TestVolumeOfPinnedServiceGoesToTheNewNodeWithThatName(t *testing.T) {
+	c, successor := replicastest.New(t), cluster.ID{0xd}
+	c.AddLocal("data", replicastest.A)
+	job := *c.Submit("template", "abc", "data")
+	job.ID, job.Meta = "db", map[string]string{cluster.MetaComposeProject: "shop"}
+	job.Constraints = []cluster.Constraint{{LTarget: nodeNameTarget, Operand: "=", RTarget: "a"}}
+	c.Commit(&state.RegisterJob{Job: &job, Eval: new(job.NewEval(c.NewID(), cluster.TriggerJobRegister, c.Now))})
+	c.Start(c.Snapshot().Job("default", "db"), replicastest.A, cluster.ClientRunning)
+	c.Down(replicastest.A)
+	c.Register(successor, func(n *cluster.Node) { n.Name, n.NodeResources.Disk.DiskMB = "a", 5<<10 })
+	v := blankReplacement(c.Volume("data"), cluster.ID{}, c.NewID())
+	if got, err := replacementNode(c.Snapshot(), c.Volume("data"), &v); err != nil || got.ID != successor {
+		t.Errorf("replacementNode = %+v, %v; want the new node a", got, err)
 	}
 }
 

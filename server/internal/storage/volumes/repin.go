@@ -43,6 +43,11 @@ func repinned(job *cluster.Job, node string) *cluster.Job {
 	return &next
 }
 
+// isPinnedTo reports whether a Compose job is pinned to the named node, and to no other.
+func isPinnedTo(job *cluster.Job, node string) bool {
+	return repinned(job, node) == job && repinned(job, "") != job
+}
+
 // obstacleAfterRepin returns why the node cannot run the allocation once Repin has run, or "".
 func obstacleAfterRepin(a *cluster.Allocation, n *cluster.Node) string {
 	moved := *a
