@@ -88,11 +88,11 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 	answering := len(voters) - len(missing) - rejoining
 	switch {
 	case known == 0:
-		return []string{"This agent knows no servers: check its log; it may not have reached the cluster yet."}, false
+		return []string{"This agent knows no servers: check its log; it may not have reached the cluster yet.", removedAdvice}, false
 	case newest == nil:
 		return []string{fmt.Sprintf("None of the %d known servers is reachable: %s.", known, strings.Join(missing, ", ")),
 			"Tasks keep running, and DNS is served from gossip data. Start the server agents, or fix the network connection to them.",
-			"Servers also refuse a node that was removed from the cluster. To join again, stop its agent and run `cluster node repair -yes -join TOKEN`.",
+			removedAdvice,
 			AddressChangeAdvice + "."}, false
 	case !v.Leader.IsZero() && len(missing) == 0:
 		return behind, true
@@ -131,3 +131,6 @@ func (v *ClusterView) Problems() []string {
 	}
 	return slices.Concat(lines, v.Namesakes, v.Unreached, v.Unfit, v.Waiting)
 }
+
+// removedAdvice is for a node that reaches no server. It cannot know that it was removed.
+const removedAdvice = "Servers refuse a node that was removed from the cluster. To join again, stop its agent and run `cluster node repair -yes -join TOKEN`."
