@@ -154,6 +154,9 @@ func (c *Client) sendWith(ctx context.Context, method, path string, q Query, bod
 		req.Header.Set("Content-Type", "application/json")
 	}
 	req.Header.Set(HeaderCheckNamespace, "true")
+	if q.requestID != "" {
+		req.Header.Set(HeaderRequestID, q.requestID)
+	}
 	maps.Copy(req.Header, headers)
 	if c.config.Token != "" {
 		req.Header.Set(HeaderToken, c.config.Token)

@@ -150,6 +150,8 @@ type RegisterOptions struct {
 	ResetCounts       bool
 	PreserveResources bool
 	EvalPriority      int
+	// RequestID makes a retry safe: for ten minutes, an identical call with this ID returns the first result.
+	RequestID string
 }
 
 // Jobs lists jobs.
@@ -191,7 +193,7 @@ func (c *Client) RegisterJob(ctx context.Context, job *cluster.Job, o RegisterOp
 	if o.CheckIndex != nil {
 		req.EnforceIndex, req.JobModifyIndex = true, *o.CheckIndex
 	}
-	return put[JobRegisterResponse](ctx, c, JobsRegister.Path, Query{Namespace: job.Namespace}, req)
+	return put[JobRegisterResponse](ctx, c, JobsRegister.Path, Query{Namespace: job.Namespace, requestID: o.RequestID}, req)
 }
 
 // DeregisterJob stops a job. With purge, it is removed once it has stopped.

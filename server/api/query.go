@@ -45,6 +45,8 @@ type Query struct {
 	Namespace string        // "" is the client's; cluster.AllNamespaces for lists
 	Reverse   bool          // newest first
 	Params    url.Values    // route-specific parameters
+
+	requestID string // see HeaderRequestID
 }
 
 // Meta describes the state from which a response was made.

@@ -379,3 +379,19 @@ func TestOversizedJobSourceIsDiscarded(t *testing.T) {
 		t.Errorf("with storage disabled: %+v, %q; want nil and a warning", kept, warning)
 	}
 }
+
+func TestRegistrationWithARequestIDCanBeRepeated(t *testing.T) {
+	w := newTestAPI(t)
+	job := w.registerVersions("web", 1).Spec()
+	job.Priority++
+	options := api.RegisterOptions{CheckIndex: new(w.Snapshot().Job("default", "web").JobModifyIndex), RequestID: "once"}
+	for range 2 {
+		if _, err := w.client.RegisterJob(t.Context(), job, options); err != nil {
+			t.Fatal(err)
+		}
+	}
+	options.RequestID = ""
+	if _, err := w.client.RegisterJob(t.Context(), job, options); cluster.CodeOf(err) != cluster.CodeConflict {
+		t.Errorf("without the ID: %v, want a conflict", err)
+	}
+}

@@ -3,7 +3,9 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"time"
@@ -191,7 +193,8 @@ func (e *Engine) submit(ctx context.Context, j *selectedJob, index uint64) error
 	if err := e.storeSecrets(ctx, j); err != nil {
 		return err
 	}
-	options := api.RegisterOptions{Submission: &api.JobSubmission{Source: string(j.HCL), Format: "hcl2"}, CheckIndex: &index}
+	j.requestID = cmp.Or(j.requestID, rand.Text())
+	options := api.RegisterOptions{Submission: &api.JobSubmission{Source: string(j.HCL), Format: "hcl2"}, CheckIndex: &index, RequestID: j.requestID}
 	if j.IsJSON {
 		options.Submission.Format = "json"
 	}

@@ -64,6 +64,32 @@ func TestPlanSaysThatTheNodeOfTheHostPathsWasRemoved(t *testing.T) {
 	})
 }
 
+func TestLostResponseToARegistrationIsNotAConflict(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		loseResponse := func(r *testRun) *testRun {
+			r.connection.onWrite = func(point string) {
+				if point == "after register shop-web" {
+					r.connection.onWrite = nil
+					r.connection.offline.Store(true)
+					time.AfterFunc(time.Second, func() { r.connection.offline.Store(false) })
+				}
+			}
+			return r
+		}
+		f.write("compose.yaml", "services: {web: {image: app}}")
+		f.must(loseResponse(f.newRun()).up())
+		before := f.versions()
+		f.write("compose.yaml", "services: {web: {image: app, command: [two]}}")
+		f.must(f.newRun().up())
+		r, plan, err := f.planRollback(RollbackRequest{Jobs: before})
+		f.must(err)
+		f.must(loseResponse(r).RollBack(r.ctx, plan, ApplyOptions{}))
+		if r.connection.onWrite != nil || f.job("shop-web").Version != 2 {
+			t.Errorf("version %d, want 2 after a lost response", f.job("shop-web").Version)
+		}
+	})
+}
+
 func TestApplyRefusesUnconfirmedPlan(t *testing.T) {
 	for want, request := range map[project.ConfirmationKind]project.Request{
 		project.ConfirmOrigin:       {Origin: project.Origin{Kind: project.FromRepository, Location: home.Location}},

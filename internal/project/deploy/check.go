@@ -40,9 +40,10 @@ type selectedJob struct {
 	spec   *cluster.Job // as it is submitted
 	oneOff bool
 
-	dryRun   *api.JobPlanResponse
-	stored   *cluster.Variable // its variable in the cluster; empty if it needs none
-	external map[string]string // has the values of its external secrets
+	requestID string // of its registration, which is repeated if the response is lost
+	dryRun    *api.JobPlanResponse
+	stored    *cluster.Variable // its variable in the cluster; empty if it needs none
+	external  map[string]string // has the values of its external secrets
 }
 
 // Check translates a project, and validates the jobs of the named services, or all. It needs no

@@ -27,17 +27,18 @@ import (
 // fakeClient implements Client, Uploader and Builder.
 type fakeClient struct {
 	*fakeCluster
-	dir        string                         // has a directory with the file "source" for each service that is built
-	onWrite    func(point string)             // called before and after each write; may be nil
-	forbidden  func(write string) bool        // may be nil
-	deployOnly bool                           // the token lacks operator:write
-	volumeErr  error                          // of reading a volume
-	unreadable string                         // the path of a variable
-	checks     map[string]cluster.CheckStatus // of every allocation
-	removed    cluster.ID                     // a node
-	paused     []string                       // tasks
-	offline    atomic.Bool
-	reads      atomic.Int64
+	dir         string                         // has a directory with the file "source" for each service that is built
+	onWrite     func(point string)             // called before and after each write; may be nil
+	forbidden   func(write string) bool        // may be nil
+	deployOnly  bool                           // the token lacks operator:write
+	volumeErr   error                          // of reading a volume
+	unreadable  string                         // the path of a variable
+	checks      map[string]cluster.CheckStatus // of every allocation
+	removed     cluster.ID                     // a node
+	paused      []string                       // tasks
+	lastRequest string                         // the ID of the latest registration
+	offline     atomic.Bool
+	reads       atomic.Int64
 }
 
 var errNotFound = cluster.Errorf(cluster.CodeNotFound, "not found")
@@ -198,9 +199,13 @@ func (c *fakeClient) RegisterJob(ctx context.Context, job *cluster.Job, o api.Re
 		if j := c.jobs[job.ID]; j != nil {
 			index = j.versions[0].JobModifyIndex
 		}
+		if o.RequestID != "" && o.RequestID == c.lastRequest {
+			return nil
+		}
 		if o.CheckIndex != nil && *o.CheckIndex != index {
 			return cluster.ErrorJobModified.Errorf(cluster.CodeConflict, "the job has index %d", index)
 		}
+		c.lastRequest = o.RequestID
 		c.storeJobLocked(job)
 		return nil
 	})

@@ -5,6 +5,7 @@ package deploy
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"slices"
@@ -536,8 +537,8 @@ func (e *Engine) startingVersion(v *jobVersion, force bool) *startingJob {
 		d.Optional = d.Optional || force
 		j.dependsOn = append(j.dependsOn, d)
 	}
+	options := api.RegisterOptions{Submission: v.submission, CheckIndex: &v.current.JobModifyIndex, RequestID: rand.Text()}
 	j.submit = func(ctx context.Context) error {
-		options := api.RegisterOptions{Submission: v.submission, CheckIndex: &v.current.JobModifyIndex}
 		if _, err := e.client.RegisterJob(ctx, job, options); err != nil {
 			return fmt.Errorf("update job %q: %w", job.ID, err)
 		}
