@@ -60,6 +60,23 @@ func TestInternalCertificateFromTheFutureIsReplaced(t *testing.T) {
 	})
 }
 
+func TestInternalCertificateThatAClockAheadHasRenewedIsValidNow(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		const name = "grafana.cluster.internal"
+		tc.start(name)
+		tc.advance(time.Minute)
+		tc.stopAll()
+		trueTime := time.Now()
+		tc.advance(365 * day)
+		m := tc.start(name)
+		tc.advance(time.Hour)
+		record := m.lookupRecord(namePrefix + name)
+		if s := record.Status[0]; s.Begins.After(trueTime) || !s.Ends.After(time.Now()) || len(record.Orders) != 1 {
+			t.Errorf("valid from %v to %v after %d orders; want one order, and validity at %v and at %v", s.Begins, s.Ends, len(record.Orders), trueTime, time.Now())
+		}
+	})
+}
+
 func TestBackoffFromAClockThatWasAheadIsIgnored(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		const name = "shop.example.org"

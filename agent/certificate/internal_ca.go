@@ -17,12 +17,15 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/route"
 )
 
 const (
 	internalCALifetime = 10 * 365 * 24 * time.Hour // long, because users must install each new CA
 	leafLifetime       = 30 * 24 * time.Hour
 	clockSkew          = time.Hour
+	// maxBackdating keeps the validity below 825 days, the most that Apple's systems accept.
+	maxBackdating = 2 * 365 * 24 * time.Hour
 )
 
 // internalCA is a CA for internal names. It is separate from the CA that nodes trust, and name
@@ -65,14 +68,26 @@ func randomSerial() *big.Int {
 	return n.Add(n, big.NewInt(1))
 }
 
+// validFrom returns the start of a new certificate's validity: the time at which the previous one was
+// issued. All ingress nodes serve it, so it must also be valid if this node's clock is ahead.
+func validFrom(previous *cachedRecord, now time.Time) time.Time {
+	from := now
+	if previous != nil && len(previous.Status) > 0 && previous.Status[0].Source == route.SourceInternal {
+		if issued := previous.Status[0].Ends.Add(-leafLifetime); issued.Before(now) && now.Sub(issued) < maxBackdating {
+			from = issued
+		}
+	}
+	return from.Add(-clockSkew)
+}
+
 // sign issues a certificate for the name.
-func (ca *internalCA) sign(name string, now time.Time) (*parsedCert, error) {
+func (ca *internalCA) sign(name string, from, now time.Time) (*parsedCert, error) {
 	private, key, err := newKey()
 	if err != nil {
 		return nil, err
 	}
 	template := &x509.Certificate{
-		SerialNumber: randomSerial(), NotBefore: now.Add(-clockSkew), NotAfter: now.Add(leafLifetime), DNSNames: []string{name}, BasicConstraintsValid: true,
+		SerialNumber: randomSerial(), NotBefore: from, NotAfter: now.Add(leafLifetime), DNSNames: []string{name}, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, ca.certificate, private.Public(), ca.key)
@@ -123,7 +138,7 @@ func (m *Manager) issueInternal(ctx context.Context, w certRequest) {
 		m.postponeOnError(w.name, err)
 		return
 	}
-	got, err := ca.sign(w.name, now)
+	got, err := ca.sign(w.name, validFrom(w.observed, now), now)
 	if err != nil {
 		m.Logger.Error("cannot issue a certificate for an internal name", "name", w.name, "err", err)
 		m.postpone(w.name, time.Minute)

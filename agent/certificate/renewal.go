@@ -237,6 +237,9 @@ func renewalTime(name string, rec *cachedRecord) time.Time {
 
 // defaultRenewalTime returns the time at two thirds of the certificate's lifetime, minus a jitter.
 func defaultRenewalTime(name string, s cluster.CertificateStatus) time.Time {
+	if s.Source == route.SourceInternal { // see validFrom
+		s.Begins = s.Ends.Add(-leafLifetime - clockSkew)
+	}
 	lifetime := s.Ends.Sub(s.Begins)
 	return s.Begins.Add(lifetime*2/3 - lifetime/30/1000*nameJitter(name))
 }
