@@ -69,12 +69,13 @@ func (s *Server) HostTime() time.Time { return s.now() }
 func (s *Server) syncClock(ctx context.Context) error {
 	skewed := false
 	for delay := clockSyncBackoff.Min; ctx.Err() == nil; delay = clockSyncBackoff.Next(delay) {
+		clockChanged := s.config.Clock.Changed()
 		queriedAt, others := time.Now(), s.recovery.otherServers()
 		own := s.now().Round(0)
 		responses, _ := QueryAllProgress(ctx, s.config.Dialer, others, s.Epoch())
 		reports, isBehind := slices.Collect(maps.Values(responses)), s.config.Clock.IsBehind()
 		median, known := medianTime(own, !isBehind, reports)
-		if isBehind {
+		if isBehind && median.After(own) || !isBehind && timeutil.IsFromTheFuture(own, median) {
 			s.yieldToTrustedClock(own, median, reports)
 		}
 		switch before := s.clock.Load(); {
@@ -88,30 +89,36 @@ func (s *Server) syncClock(ctx context.Context) error {
 		case before != nil && (len(others) == 0 || time.Since(before.local) > clockReadingTTL):
 			s.clock.Store(nil)
 		}
-		timeutil.Sleep(ctx, delay)
+		select {
+		case <-ctx.Done():
+		case <-time.After(delay):
+		case <-clockChanged:
+			delay = 0 // the other clocks may be set in a moment too
+		}
 	}
 	return nil
 }
 
-// yieldToTrustedClock transfers leadership from this server, whose clock is behind, because the leader's
+// yieldToTrustedClock transfers leadership from this server, whose clock is wrong, because the leader's
 // clock starts periodic jobs and dates all records.
 func (s *Server) yieldToTrustedClock(own, median time.Time, others []Progress) {
 	successor, found := successorByClock(own, median, others)
 	if !found || !s.Leadership().Self {
 		return
 	}
-	s.logger.Warn("transferring leadership, because this host's clock is behind", "node", successor)
+	s.logger.Warn("transferring leadership, because this host's clock is wrong", "node", successor)
 	if _, err := s.Transfer(successor); err != nil {
 		s.logger.Warn("cannot transfer leadership, retrying", "node", successor, "err", err)
 	}
 }
 
-// successorByClock returns a voter that can write, and trusts a clock that is clearly ahead of own, but
-// not far ahead of the median.
+// successorByClock returns a voter that can write, and trusts a clock that is clearly closer to the
+// median than own, and not far from it.
 func successorByClock(own, median time.Time, others []Progress) (id cluster.ID, found bool) {
 	for _, p := range others {
 		at := time.Unix(0, p.Clock)
-		isBetter := p.Clock != 0 && at.Sub(own) > hosthealth.CriticalSkew && !timeutil.IsFromTheFuture(at, median)
+		isBetter := p.Clock != 0 && own.Sub(median).Abs()-at.Sub(median).Abs() > hosthealth.CriticalSkew &&
+			!timeutil.IsFromTheFuture(at, median) && !timeutil.IsFromTheFuture(median, at)
 		if isBetter && p.Disk == "" && !p.Rejoining && slices.Contains(p.Voters, p.Node) {
 			return p.Node, true
 		}

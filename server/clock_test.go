@@ -133,3 +133,16 @@ func TestLeaderWithAClockThatIsBehindChoosesASuccessor(t *testing.T) {
 		}
 	}
 }
+
+func TestLeaderThatIsFarAheadOfTheMajorityHandsOver(t *testing.T) {
+	t.Parallel()
+	r := newTestCluster(t)
+	r.clockOffset = map[byte]time.Duration{1: 365 * 24 * time.Hour}
+	a := r.start(1)
+	r.eventually("a leader", func() bool { return a.Leadership().Self })
+	b, c := r.start(2), r.start(3)
+	r.eventually("a leader with the right time", func() bool { return b.Leadership().Self || c.Leadership().Self })
+	if !strings.Contains(a.log.String(), "clock is wrong") {
+		t.Errorf("the log does not give the reason:\n%s", a.log.String())
+	}
+}

@@ -213,6 +213,7 @@ func (s *Server) initPlanner() {
 		Prometheus:     c.Prometheus,
 		Persevere:      s.runLeaderTask,
 		Clock:          c.Clock,
+		ClusterTime:    s.Time,
 		Logger:         s.logger,
 	})
 }

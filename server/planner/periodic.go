@@ -46,7 +46,12 @@ type cachedSchedule struct {
 func (p *Planner) runPeriodic(ctx context.Context) error {
 	known := scheduleCache{}
 	for ctx.Err() == nil && p.config.Clock.AwaitTrusted(ctx) {
+		clockChanged := p.config.Clock.Changed()
 		snapshot, now := p.store.Snapshot(), p.config.Clock.Now()
+		if p.config.ClusterTime != nil && timeutil.IsFromTheFuture(now, p.config.ClusterTime()) {
+			timeutil.Sleep(ctx, time.Second) // until the other servers confirm the clock, or take over
+			continue
+		}
 		due, next := known.due(snapshot, now, p.config.Clock, p.logger)
 		group := new(errgroup.Group)
 		group.SetLimit(maxConcurrentLaunches)
@@ -67,7 +72,7 @@ func (p *Planner) runPeriodic(ctx context.Context) error {
 			timeutil.Sleep(ctx, periodicCheckDelay)
 			next = Earlier(next, now.Add(maxPeriodicSleep))
 		}
-		Await(ctx, p.store, snapshot.Index(), next, nil, state.TableKey(state.Jobs))
+		Await(ctx, p.store, snapshot.Index(), next, clockChanged, state.TableKey(state.Jobs))
 	}
 	return nil
 }
@@ -81,6 +86,7 @@ type dueLaunch struct {
 // due returns the jobs that are due now, and the time at which the next one becomes due without a
 // state change.
 func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, clock *hostclock.Clock, log *slog.Logger) (due []dueLaunch, next time.Time) {
+	now = now.Round(0) // two monotonic readings would hide a step
 	seen := map[cluster.JobKey]bool{}
 	for job, launches := range snapshot.PeriodicJobs() {
 		key := job.Key()

@@ -125,6 +125,34 @@ func TestScheduleIsUnchangedWhileTheClockIsBehind(t *testing.T) {
 	})
 }
 
+func TestLeaderThatIsFarAheadOfTheOtherServersLaunchesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestState(t)
+		l.registerPeriodic("tick", cluster.PeriodicConfig{Enabled: true, Specs: []string{"* * * * *"}})
+		p, _ := l.planner()
+		for _, lead := range []time.Duration{24 * time.Hour, time.Second} {
+			p.config.ClusterTime = func() time.Time { return time.Now().Add(-lead) }
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			before := l.Snapshot().Index()
+			err := p.runPeriodic(ctx)
+			if cancel(); err != nil || (l.Snapshot().Index() > before) != (lead == time.Second) {
+				t.Errorf("%v ahead: runPeriodic = %v, and wrote %d entries", lead, err, l.Snapshot().Index()-before)
+			}
+		}
+	})
+}
+
+// Comparing two monotonic readings would not show that the clock was set back, and the job would wait
+// for the date that the wrong clock has computed.
+func TestScheduleCacheComparesWallTimes(t *testing.T) {
+	l, known := newTestState(t), scheduleCache{}
+	job := l.registerPeriodic("tick", cluster.PeriodicConfig{Enabled: true, Specs: []string{"@hourly"}})
+	known.due(l.Snapshot(), time.Now(), nil, slog.New(slog.DiscardHandler))
+	if at := known[job.Key()].computedAt; at.IsZero() || at != at.Round(0) {
+		t.Errorf("computed at %v, want a time without a monotonic reading", at)
+	}
+}
+
 func TestJobRegisteredWhileTheClockWasBehindMissesNoLaunch(t *testing.T) {
 	l := newTestState(t)
 	clock, set := pastClock(t)

@@ -48,6 +48,8 @@ type Config struct {
 	Prometheus PrometheusAccess
 	// Clock tells whether the host's clock can be trusted. If it is nil, it always can.
 	Clock *hostclock.Clock
+	// ClusterTime returns the median of the servers' clocks. It may be nil.
+	ClusterTime func() time.Time
 	// Persevere runs a leader task until it finishes or the context is done, and restarts it if it
 	// fails.
 	Persevere func(ctx context.Context, what string, part func(context.Context) error)
