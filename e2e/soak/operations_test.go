@@ -127,7 +127,16 @@ func rollBack(s *step) error {
 	return a.attempt(s, func(s *step) error { return a.rollBack(s, previous.revision, previous.release) })
 }
 
-func stopApp(s *step) error { return s.app.enter(s, stopped, s.app.stop) }
+// stopApp may have stopped a job although it has failed. Garbage collection can then delete a job from a
+// job file before the retry.
+func stopApp(s *step) error {
+	a := s.app
+	err := a.enter(s, stopped, a.stop)
+	if err != nil && !a.staysStopped {
+		a.pending = func(s *step) error { return ignoring("no match for that ID", s.run("%s", a.stop)) }
+	}
+	return err
+}
 
 // startApp runs the file of a job that garbage collection has deleted, or may delete before a retry.
 func startApp(s *step) error {
