@@ -64,7 +64,7 @@ func autopilotConfigProblem(c api.AutopilotConfig) string {
 	case c.ServerStabilizationTime < 0 || time.Duration(c.ServerStabilizationTime) > maxStabilizationTime:
 		return "ServerStabilizationTime must be between 0s and 1h"
 	case c.DeadClientTimeout != 0 && time.Duration(c.DeadClientTimeout) < minDeadClientTimeout:
-		return "DeadClientTimeout must be at least 10m, so that a reboot does not remove a client, or 0s to keep all clients"
+		return "DeadClientTimeout (-dead-client-timeout) must be at least 10m, so that a reboot does not remove a client, or 0s to keep all clients"
 	case c.MinQuorum > maxVoters:
 		return fmt.Sprintf("MinQuorum must be at most %d, the maximum number of voters", maxVoters)
 	}

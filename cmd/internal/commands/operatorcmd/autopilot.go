@@ -86,7 +86,7 @@ func autopilotSetConfig(app *cli.App) *cli.Command {
 			&cli.DurationFlag{Name: "last-contact-threshold", Usage: "a server is unhealthy after `DURATION` without contact to the leader"},
 			&cli.Uint64Flag{Name: "max-trailing-logs", Usage: "a server that lags by more than `N` entries is unhealthy and is not promoted"},
 			&cli.DurationFlag{Name: "server-stabilization-time", Usage: "promote a server to voter after it has kept up for `DURATION`"},
-			&cli.DurationFlag{Name: "dead-client-timeout", Usage: "remove a client without data from the cluster after it has been down for `DURATION`; 0s keeps all"},
+			cli.TTLFlag("dead-client-timeout", "remove a client without data from the cluster after it has been down for `DURATION`, such as 12h or 7d; 0s keeps all"),
 		},
 		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			config, err := client.AutopilotConfig(c.Ctx(), api.Query{})
@@ -98,7 +98,7 @@ func autopilotSetConfig(app *cli.App) *cli.Command {
 			cli.ApplyFlag(c, "last-contact-threshold", &config.LastContactThreshold, api.TextDuration(c.Duration("last-contact-threshold")))
 			cli.ApplyFlag(c, "max-trailing-logs", &config.MaxTrailingLogs, c.Uint64("max-trailing-logs"))
 			cli.ApplyFlag(c, "server-stabilization-time", &config.ServerStabilizationTime, api.TextDuration(c.Duration("server-stabilization-time")))
-			cli.ApplyFlag(c, "dead-client-timeout", &config.DeadClientTimeout, api.TextDuration(c.Duration("dead-client-timeout")))
+			cli.ApplyFlag(c, "dead-client-timeout", &config.DeadClientTimeout, api.TextDuration(c.TTL("dead-client-timeout")))
 			updated, err := client.SetAutopilotConfig(c.Ctx(), *config)
 			if err != nil {
 				return err

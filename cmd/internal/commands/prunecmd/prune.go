@@ -128,7 +128,7 @@ func kindName(kind api.UnusedKind) string { return strings.ReplaceAll(string(kin
 
 func (p *pruner) printItems() {
 	if len(p.output.Items) == 0 {
-		p.Out.Line("Nothing is unused. To free the build cache and pulled images, run `cluster image prune -all`")
+		p.Out.Line("Nothing to prune. To free the build cache and pulled images, run `cluster image prune -all`")
 		return
 	}
 	rows := [][]string{{"Kind", "Name", "Namespace", "Node", "Size", "Action"}}
