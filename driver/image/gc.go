@@ -81,7 +81,7 @@ func (r *refCounts) release(by string, now time.Time) bool {
 	if ok {
 		r.Used[h.Image] = now
 		if s, known := r.Slots[h.Slot]; known {
-			if s.Before != "" {
+			if _, exists := r.Used[s.Before]; exists { // it may have been removed while the slot was free
 				r.Used[s.Before] = now
 			}
 			s.Left = now

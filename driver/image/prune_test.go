@@ -124,3 +124,20 @@ func TestPullReclaimsSpace(t *testing.T) {
 	writeFile(t, peers.file, make([]byte, 7<<20))
 	mustPull(t, openStore(t, dir, Settings{Neighbours: peers}), newTestRegistry(t).push(t, "app:1", imageOf(t, layerOf(t, fileEntry("a", randomString(2<<20))))))
 }
+
+func TestRemovedPredecessorIsNotRemovedAgain(t *testing.T) {
+	var r refCounts
+	r.init()
+	now := time.Now()
+	run := func(id string) {
+		r.hold(Use{By: "task", Slot: "web"}, id, now)
+		r.release("task", now)
+	}
+	run("old")
+	run("new")
+	r.prune(func(id string) bool { return id == "new" })
+	run("new")
+	if got := r.unused(now); len(got) != 1 || got[0] != "new" {
+		t.Errorf("unused = %q, want only the image that exists", got)
+	}
+}
