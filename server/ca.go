@@ -225,22 +225,30 @@ func (ca *caManager) keyProblem() string {
 const certRenewalInterval = time.Minute
 
 // runCertRenewal renews this server's certificate when it is due, until ctx is done, and retries
-// failures. It does nothing while another server is the leader: all nodes then renew with the
-// leader, whose clock the cluster relies on. A server that issued its own certificate with a clock
-// that is years off would lock itself out.
+// failures. While another server is the leader, all nodes renew with that one, whose clock the cluster
+// relies on. A follower therefore only replaces a certificate that has expired: after a step of all
+// clocks, a leader could otherwise reach no follower, and so never become ready to renew theirs.
 func (ca *caManager) runCertRenewal(ctx context.Context, hasRemoteLeader func() bool) error {
 	failing := false
-	for timeutil.Sleep(ctx, certRenewalInterval); ctx.Err() == nil; timeutil.Sleep(ctx, certRenewalInterval) {
-		if hasRemoteLeader() {
+	for clockChanged := ca.clock.Changed(); ; {
+		wasSet := false
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(certRenewalInterval):
+		case <-clockChanged:
+			clockChanged, wasSet = ca.clock.Changed(), true
+		}
+		now := ca.clock.Now()
+		if (wasSet || hasRemoteLeader()) && !now.After(ca.identity.Leaf().NotAfter) {
 			continue
 		}
-		err := ca.renewCertificate(ca.clock.Now())
+		err := ca.renewCertificate(now)
 		if err != nil && !failing {
 			ca.logger.Error("cannot renew the node certificate, retrying", "until", ca.identity.Leaf().NotAfter, "err", err)
 		}
 		failing = err != nil
 	}
-	return nil
 }
 
 // hasRemoteLeader reports whether another server is the leader.
@@ -250,7 +258,8 @@ func (ca *caManager) hasRemoteLeader() bool {
 }
 
 // renewCertificate replaces the node's certificate if half of its lifetime has passed or it is not
-// yet valid.
+// yet valid. The successor of an expired one has the same start, so that a clock that is years ahead does
+// not lock this server out.
 func (ca *caManager) renewCertificate(now time.Time) error {
 	identity := ca.identity
 	if !identity.Due(now) {
@@ -260,7 +269,11 @@ func (ca *caManager) renewCertificate(now time.Time) error {
 	if err != nil {
 		return fmt.Errorf("renew node certificate: %w", err)
 	}
-	certificate, err := authority.Issue(identity.ID(), pki.RoleServer, identity.Public(), now)
+	var since time.Time
+	if leaf := identity.Leaf(); now.After(leaf.NotAfter) {
+		since = leaf.NotBefore
+	}
+	certificate, err := authority.IssueSince(identity.ID(), pki.RoleServer, identity.Public(), since, now)
 	if err != nil {
 		return err
 	}

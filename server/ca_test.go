@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 )
@@ -68,7 +69,7 @@ func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 	})
 }
 
-func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
+func TestFollowerIssuesOwnCertificateOnlyOnceItHasExpired(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -82,7 +83,7 @@ func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
 		led.Store(true)
 		done := make(chan error, 1)
 		first := identity.Leaf()
-		<-time.After(2 * 365 * 24 * time.Hour) // simulates a clock jump
+		<-time.After(pki.LeafLifetime * 3 / 4)
 		go func() { done <- s.runCertRenewal(ctx, led.Load) }()
 		<-time.After(10 * certRenewalInterval)
 		synctest.Wait()
@@ -95,9 +96,39 @@ func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
 		if identity.Leaf() == first {
 			t.Error("the certificate was not renewed without another leader")
 		}
+
+		led.Store(true)
+		second := identity.Leaf()
+		<-time.After(pki.LeafLifetime + 2*certRenewalInterval)
+		synctest.Wait()
+		if leaf := identity.Leaf(); !leaf.NotAfter.After(time.Now()) || !leaf.NotBefore.Equal(second.NotBefore) {
+			t.Errorf("an expired follower has a certificate from %v to %v, want one from %v that is valid now", leaf.NotBefore, leaf.NotAfter, second.NotBefore)
+		}
 		cancel()
 		if err := <-done; err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestExpiredCertificateIsReplacedAsSoonAsTheClockIsSet(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		identity, err := ensureIdentity(dir, nodeID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var months atomic.Int64
+		clock := hostclock.Open(hostclock.Config{Path: filepath.Join(dir, "clock.json"), Wall: func() time.Time { return time.Now().AddDate(0, int(months.Load()), 0) }})
+		s := &caManager{identity: identity, clock: clock, keys: caKeyStore{dir: dir, identity: identity, sealedInState: func() []byte { return nil }}}
+		go s.runCertRenewal(t.Context(), func() bool { return true })
+		synctest.Wait()
+		months.Store(2)
+		later := clock.Now()
+		synctest.Wait()
+		if leaf := identity.Leaf(); !leaf.NotAfter.After(later) || leaf.NotBefore.After(time.Now()) {
+			t.Errorf("the certificate is valid from %v to %v, want it valid before and after the step", leaf.NotBefore, leaf.NotAfter)
 		}
 	})
 }

@@ -147,7 +147,13 @@ func PEM(certificate *x509.Certificate) []byte {
 // Issue returns a certificate for a node's public key. Peers check only its URI,
 // cluster://<role>/<node ID>, not names or addresses.
 func (a *Authority) Issue(node cluster.ID, role Role, public *ecdsa.PublicKey, now time.Time) ([]byte, error) {
+	return a.IssueSince(node, role, public, time.Time{}, now)
+}
+
+// IssueSince is like Issue, but the certificate is valid from since, if that is earlier and not zero.
+func (a *Authority) IssueSince(node cluster.ID, role Role, public *ecdsa.PublicKey, since, now time.Time) ([]byte, error) {
 	der, err := a.sign(&x509.Certificate{
+		NotBefore:   since,
 		Subject:     pkix.Name{CommonName: node.String()},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		URIs:        []*url.URL{{Scheme: "cluster", Host: string(role), Path: "/" + node.String()}},
@@ -158,14 +164,17 @@ func (a *Authority) Issue(node cluster.ID, role Role, public *ecdsa.PublicKey, n
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), nil
 }
 
-// sign signs a certificate that is valid from now.
+// sign signs a certificate that is valid from now, or from an earlier NotBefore of the template.
 func (a *Authority) sign(template *x509.Certificate, public *ecdsa.PublicKey, now time.Time) ([]byte, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
 	if err != nil {
 		return nil, fmt.Errorf("generate serial number: %w", err)
 	}
 	template.SerialNumber = serial
-	template.NotBefore, template.NotAfter = now.Add(-clockTolerance), now.Add(LeafLifetime)
+	if from := now.Add(-clockTolerance); template.NotBefore.IsZero() || from.Before(template.NotBefore) {
+		template.NotBefore = from
+	}
+	template.NotAfter = now.Add(LeafLifetime)
 	template.KeyUsage = x509.KeyUsageDigitalSignature
 	return x509.CreateCertificate(rand.Reader, template, a.Certificate, public, a.key)
 }
