@@ -133,21 +133,24 @@ func stopApp(s *step) error {
 	a := s.app
 	err := a.enter(s, stopped, a.stop)
 	if err != nil && !a.staysStopped {
-		a.pending = func(s *step) error { return ignoring("no match for that ID", s.run("%s", a.stop)) }
+		a.pending = func(s *step) error { return ignoring(jobIsGone, s.run("%s", a.stop)) }
 	}
 	return err
 }
 
-// startApp runs the file of a job that garbage collection has deleted, or may delete before a retry.
+// jobIsGone is the error about a stopped job from a job file that garbage collection has deleted.
+const jobIsGone = "no match for that ID"
+
+// startApp runs the file of a job that garbage collection has deleted, or deletes meanwhile.
 func startApp(s *step) error {
 	a := s.app
 	if a.staysStopped {
 		return a.enter(s, running, a.start)
 	}
-	if _, _, err := s.api().Job(s.t.Context(), a.name, api.Query{}); err != nil {
+	err := a.enter(s, running, a.start)
+	if err != nil && strings.Contains(err.Error(), jobIsGone) {
 		return a.deployNew(s)
 	}
-	err := a.enter(s, running, a.start)
 	if err != nil {
 		a.pending = a.deployCurrent
 	}
