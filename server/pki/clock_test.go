@@ -1,7 +1,10 @@
 package pki
 
 import (
+	"crypto/ecdsa"
 	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"testing"
 	"time"
 
@@ -60,6 +63,33 @@ func TestHandshakeSurvivesClockJumps(t *testing.T) {
 		now = begin.Add(jump)
 		if serverErr, clientErr := handshake(server, client); serverErr != nil || clientErr != nil {
 			t.Errorf("clock off by %v: server error %v, client error %v; want none", jump, serverErr, clientErr)
+		}
+	}
+}
+
+// A server extends its expired certificate. Its clock may be ahead alone, or all may have stepped, which
+// leaves the newer certificates valid.
+func TestExtendedCertificateWorksWhicheverClockIsRight(t *testing.T) {
+	begin := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
+	ca := newTestCA(t)
+	for name, c := range map[string]struct{ own, peerIssued, peer time.Duration }{
+		"ahead alone": {365 * day, day, 2 * day},
+		"all stepped": {35 * day, 10 * day, 35 * day},
+	} {
+		own, now := *issueLeaf(t, ca, cluster.ID{1}, RoleServer, begin)(), begin.Add(c.own)
+		text, err := ca.IssueSince(cluster.ID{1}, RoleServer, own.Leaf.PublicKey.(*ecdsa.PublicKey), own.Leaf.NotBefore, now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		block, _ := pem.Decode(text)
+		if own.Leaf, err = x509.ParseCertificate(block.Bytes); err != nil || !Due(own.Leaf, now) {
+			t.Fatalf("%s: %v, want a certificate that the leader renews at once", name, err)
+		}
+		own.Certificate = [][]byte{block.Bytes}
+		extended := TLS(ca.Certificate, func() *tls.Certificate { return &own }, func() time.Time { return now }, "raft/1")
+		peer := TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{2}, RoleServer, begin.Add(c.peerIssued)), func() time.Time { return begin.Add(c.peer) }, "raft/1")
+		if serverErr, clientErr := handshake(peer, extended); serverErr != nil || clientErr != nil {
+			t.Errorf("%s: server error %v, client error %v; want none", name, serverErr, clientErr)
 		}
 	}
 }

@@ -179,10 +179,16 @@ func (a *Authority) sign(template *x509.Certificate, public *ecdsa.PublicKey, no
 	return x509.CreateCertificate(rand.Reader, template, a.Certificate, public, a.key)
 }
 
-// Due reports whether a certificate should be renewed: half of its lifetime has passed, or it is
-// not valid yet.
+// Due reports whether a certificate should be renewed: half of its lifetime has passed, it is not
+// valid yet, or it is a stopgap.
 func Due(leaf *x509.Certificate, now time.Time) bool {
-	return !now.Before(leaf.NotAfter.Add(-LeafLifetime/2)) || now.Before(leaf.NotBefore)
+	return !now.Before(leaf.NotAfter.Add(-LeafLifetime/2)) || now.Before(leaf.NotBefore) || isExtended(leaf)
+}
+
+// isExtended reports whether IssueSince has made the certificate. It stands in for an expired one, by a
+// clock that may be wrong.
+func isExtended(leaf *x509.Certificate) bool {
+	return leaf.NotAfter.Sub(leaf.NotBefore) > LeafLifetime+clockTolerance+time.Minute
 }
 
 // Identity returns the node ID and role in a verified certificate. ok is false if it is not a node
@@ -317,13 +323,13 @@ func TLS(authority *x509.Certificate, own func() *tls.Certificate, now func() ti
 }
 
 // verificationTime returns the time at which a peer's certificate is verified. Normally that is
-// now. The cluster keeps this node's certificate fresh, so if that appears invalid too, the local
-// or the issuer's clock is wrong; a peer is then accepted if its validity overlaps this node's. A
+// now. The cluster keeps this node's certificate fresh, so if that is invalid too or extended, the local
+// or the issuer's clock may be wrong; a peer is then accepted if its validity overlaps this node's. A
 // certificate that is not valid yet is verified at its start, because that only indicates a wrong
 // clock and an attacker gains nothing by using it early.
 func verificationTime(now time.Time, own *tls.Certificate, peer *x509.Certificate) time.Time {
 	at := now
-	if own != nil && own.Leaf != nil && !isValidAt(peer, now) && !isValidAt(own.Leaf, now) && !peer.NotBefore.After(own.Leaf.NotAfter) {
+	if own != nil && own.Leaf != nil && !isValidAt(peer, now) && (!isValidAt(own.Leaf, now) || isExtended(own.Leaf)) && !peer.NotBefore.After(own.Leaf.NotAfter) {
 		at = own.Leaf.NotBefore
 	}
 	if at.Before(peer.NotBefore) {
