@@ -95,6 +95,8 @@ func KeepingNode(target, current *cluster.Job) *cluster.Job {
 				kept = append(kept, c)
 			} else if i := slices.IndexFunc(now, func(pin cluster.Constraint) bool { return pin.Operand == "=" && pin.LTarget == c.LTarget }); i >= 0 {
 				kept = append(kept, now[i])
+			} else if c.LTarget == "${node.unique.id}" || WritesHostPaths(target) { // only the earlier version needs that host
+				kept = append(kept, c)
 			}
 		}
 		return kept

@@ -83,3 +83,20 @@ func TestFailedAttemptsDoNotDisplaceProvenValues(t *testing.T) {
 		t.Errorf("kept %v, want the tagged, stable and running versions before the oldest failed one", kept)
 	}
 }
+
+func TestEarlierPinStaysOnlyIfItsHostIsNeeded(t *testing.T) {
+	current := jobReading()
+	for _, c := range []struct {
+		target, volume string
+		kept           bool
+	}{{"${node.unique.name}", "", false}, {"${node.unique.name}", "/srv/data:/data", true}, {"${node.unique.id}", "", true}} {
+		earlier := jobReading()
+		g := &earlier.TaskGroups[0]
+		if g.Constraints = []cluster.Constraint{{LTarget: c.target, Operand: "=", RTarget: "a"}}; c.volume != "" {
+			g.Tasks[0].Config = map[string]any{"volumes": []any{c.volume}}
+		}
+		if got := KeepingNode(earlier, current).TaskGroups[0].Constraints; (len(got) == 1) != c.kept {
+			t.Errorf("%+v: constraints = %v", c, got)
+		}
+	}
+}
