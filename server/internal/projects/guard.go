@@ -36,6 +36,9 @@ func OwnerAuthorizer(sn *state.Snapshot, key Key, owner api.ProjectOwner, now ti
 	if err != nil {
 		return nil, err
 	}
+	if token != nil && now.Before(token.CreateTime) { // some callers have only their host's clock, which can be in 1970
+		now = token.CreateTime
+	}
 	if token == nil || acl.IsExpired(&token.ACLToken, now) {
 		return lost("has expired or was deleted")
 	}

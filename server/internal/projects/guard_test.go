@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -136,4 +137,15 @@ func TestAnotherProjectsDataNeedsAnOptIn(t *testing.T) {
 			t.Errorf("%s with all opt-ins: %v", what, err)
 		}
 	}
+}
+
+func TestOwnerIsValidOnAHostThatHasBootedInThePast(t *testing.T) {
+	inWorld(t, func(w *world) {
+		token := cluster.ACLToken{AccessorID: "ada", Type: cluster.ACLTokenManagement, CreateTime: time.Now(), ExpirationTime: new(time.Now().Add(time.Hour))}
+		swaps, err := acl.PutToken(w.store.Snapshot(), acl.TokenRecord{ACLToken: token}, "secret")
+		w.must(err)
+		w.commit(&state.SwapMeta{Swaps: swaps})
+		_, err = OwnerAuthorizer(w.store.Snapshot(), shop, api.ProjectOwner{Name: "Ada", Token: "ada"}, time.Unix(60, 0))
+		w.must(err)
+	})
 }
