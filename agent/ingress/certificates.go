@@ -46,10 +46,13 @@ func (s *servedCert) isTrusted(now time.Time) bool {
 	return s != nil && s.Source != route.SourceInternal && now.Before(s.Ends)
 }
 
+// internalLifetime is how long an internal certificate lasts from its issue. Its validity can start earlier.
+const internalLifetime = 30 * 24 * time.Hour
+
 // needsRenewal reports whether an internal certificate is in the last third of its lifetime. Client
 // requests trigger its renewal, because on-demand names do not appear in any rule.
 func (s *servedCert) needsRenewal(now time.Time) bool {
-	return s.Source == route.SourceInternal && s.Ends.Sub(now) < s.Ends.Sub(s.tls.Leaf.NotBefore)/3
+	return s.Source == route.SourceInternal && s.Ends.Sub(now) < min(s.Ends.Sub(s.tls.Leaf.NotBefore), internalLifetime)/3
 }
 
 // compareCerts orders the certificates for a name: unexpired ones first, then by source, then the

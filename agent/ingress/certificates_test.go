@@ -336,3 +336,14 @@ func TestRedirectToHTTPSWhenCertificateIsTrusted(t *testing.T) {
 		t.Errorf("over HTTPS: got %s %q, want \"here\"", resp.Status, text)
 	}
 }
+
+func TestBackdatedInternalCertificateIsNotRenewedEarly(t *testing.T) {
+	now := time.Now()
+	for days, want := range map[int]bool{11: false, 9: true} {
+		s := &servedCert{route.Certificate{Source: route.SourceInternal, Ends: now.AddDate(0, 0, days)},
+			&tls.Certificate{Leaf: &x509.Certificate{NotBefore: now.AddDate(-1, 0, 0)}}}
+		if got := s.needsRenewal(now); got != want {
+			t.Errorf("with %d days left: needsRenewal = %t", days, got)
+		}
+	}
+}
