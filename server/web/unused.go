@@ -33,13 +33,12 @@ func (h *apiHandler) listUnused(r *request, sn *state.Snapshot) (readResult, err
 			if !r.canList(acl.Resource{Namespace: namespace.Name}) { // the list tells about all of its jobs
 				continue
 			}
-			all, err := unused.List(sn, h.variables.keys.Open, namespace.Name)
+			all, err := unused.List(sn, h.variables.keys.Open, namespace.Name, func(item api.Unused) bool { return mayPrune(r.authorizer, item) })
 			if err != nil {
 				return nil, err
 			}
 			for _, item := range all {
 				if item.ID.IsZero() || r.authorizer.May(api.ReadVolume, acl.Resource{Namespace: item.Namespace}) {
-					item.Forbidden = !mayPrune(r.authorizer, item)
 					visible = append(visible, item)
 				}
 			}

@@ -22,6 +22,9 @@ type lister struct {
 	found []api.Unused
 	// stored has all images and data: by a name that a record can have, whether all with it are unused.
 	stored map[storedName]bool
+
+	mayRemove func(api.Unused) bool
+	forbidden map[storedName]bool
 }
 
 // storedName has the qualified name of an image, the name of a volume or of an old copy, or the job ID of
@@ -32,13 +35,13 @@ type storedName struct {
 }
 
 // List returns the unused objects of one namespace, with the projects last. It leaves out the data on
-// nodes that are down, which cannot be deleted.
-func List(sn *state.Snapshot, open vars.Open, namespace string) ([]api.Unused, error) {
+// nodes that are down, which cannot be deleted. mayRemove decides Forbidden.
+func List(sn *state.Snapshot, open vars.Open, namespace string, mayRemove func(api.Unused) bool) ([]api.Unused, error) {
 	u, err := readUsage(sn, open, namespace)
 	if err != nil {
 		return nil, err
 	}
-	l := &lister{usage: u, stored: map[storedName]bool{}}
+	l := &lister{usage: u, stored: map[storedName]bool{}, mayRemove: mayRemove, forbidden: map[storedName]bool{}}
 	l.listImages()
 	l.listVolumes()
 	l.listNodeData()
@@ -57,6 +60,9 @@ func (l *lister) note(name string, item api.Unused, n *cluster.Node, unused bool
 	}
 	if item.Namespace = l.namespace; n != nil {
 		item.NodeID, item.NodeName = n.ID, n.Name
+	}
+	if item.Forbidden = !l.mayRemove(item); item.Forbidden {
+		l.forbidden[key] = true
 	}
 	l.found = append(l.found, item)
 }
@@ -122,9 +128,11 @@ func (l *lister) isOnlyCopy(c cluster.VolumeCopy) bool {
 // listProject lists a record if it has nothing left once the listed objects are gone. It modifies r.
 func (l *lister) listProject(name string, r project.Record) {
 	item, stays := api.Unused{Kind: api.UnusedProject, Namespace: l.namespace, Name: name}, false
+	item.Forbidden = !l.mayRemove(item)
 	require := func(kind api.UnusedKind, name string) {
 		if unused, exists := l.stored[storedName{kind, name}]; exists {
 			item.Requires, stays = lists.AppendUnique(item.Requires, kind), stays || !unused
+			item.Forbidden = item.Forbidden || l.forbidden[storedName{kind, name}]
 		}
 	}
 	for _, image := range r.Pushed {

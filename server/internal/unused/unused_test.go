@@ -8,6 +8,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/storage/replicas/replicastest"
 	"github.com/cluster/cluster/server/state"
@@ -116,7 +117,7 @@ func runScenarios(t *testing.T, scenarios map[string]scenario) {
 		t.Run(name, func(t *testing.T) {
 			c := &testCluster{Cluster: replicastest.New(t)}
 			s.prepare(c)
-			all, err := List(c.Snapshot(), openPlain, "default")
+			all, err := List(c.Snapshot(), openPlain, "default", func(api.Unused) bool { return true })
 			c.Must(err)
 			var got []string
 			for _, item := range all {
@@ -256,6 +257,19 @@ func TestRecordIsListedOnlyWithAllItsData(t *testing.T) {
 	})
 }
 
+func TestRecordIsForbiddenWithItsOwnVolume(t *testing.T) {
+	c := &testCluster{Cluster: replicastest.New(t)}
+	c.putRecord(project.Record{Volumes: []string{"data"}})
+	c.AddLocal("data", nodeA)
+	c.AddLocal("other", nodeA)
+	for forbidden, want := range map[string]bool{"data": true, "other": false, "shop": true} {
+		all, err := List(c.Snapshot(), openPlain, "default", func(item api.Unused) bool { return item.Name != forbidden })
+		if c.Must(err); len(all) != 3 || all[2].Forbidden != want {
+			t.Errorf("without %s: got %+v, want a record with Forbidden = %t", forbidden, all, want)
+		}
+	}
+}
+
 func TestUnreadableProjectPreventsRemovals(t *testing.T) {
 	for path, items := range map[string]map[string]string{
 		"compose/shop":                    {project.RecordItem: `{"Format": 99}`},
@@ -266,7 +280,7 @@ func TestUnreadableProjectPreventsRemovals(t *testing.T) {
 			c.push(fmt.Sprint("app:", i), "a")
 		}
 		c.putVariable(path, nil, items)
-		if all, err := List(c.Snapshot(), openPlain, "default"); err == nil || !strings.Contains(err.Error(), path) {
+		if all, err := List(c.Snapshot(), openPlain, "default", func(api.Unused) bool { return true }); err == nil || !strings.Contains(err.Error(), path) {
 			t.Errorf("List = %d objects, %v; want an error about %s", len(all), err, path)
 		}
 		if old, err := ReplacedTag(c.Snapshot(), openPlain, newImage("app:new")); old != nil || err == nil {
