@@ -99,11 +99,16 @@ func lastStart(events []cluster.TaskEventView) int64 {
 	return 0
 }
 
-// restartedSince reports whether a task started after the given time and has not failed.
+// restartedSince reports whether a task has started again since its start at the given time, and has not
+// failed. The new start can have an earlier date, if the node's clock was ahead.
 func restartedSince(before int64, a *cluster.Allocation, task string) bool {
 	for i := range a.TaskStates {
 		if t := &a.TaskStates[i]; t.Name == task && !t.Failed && t.State != cluster.TaskPending {
-			return slices.ContainsFunc(t.Events, func(e cluster.TaskEvent) bool { return e.Type == cluster.EventStarted && e.Time > before })
+			for _, e := range slices.Backward(t.Events) {
+				if e.Type == cluster.EventStarted {
+					return e.Time != before
+				}
+			}
 		}
 	}
 	return false

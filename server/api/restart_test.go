@@ -27,3 +27,18 @@ func TestFailedRestartHasAnErrorCode(t *testing.T) {
 		t.Errorf("got %v with the code %q, want a rejection", err, cluster.CodeOf(err))
 	}
 }
+
+func TestRestartIsNoticedWhateverItsDate(t *testing.T) {
+	for _, c := range []struct {
+		starts []int64
+		want   bool
+	}{{[]int64{50, 100}, false}, {[]int64{100, 200}, true}, {[]int64{100, 50}, true}, {[]int64{900, 100}, false}, {nil, false}} {
+		task := cluster.TaskState{Name: "web", State: cluster.TaskRunning}
+		for _, at := range c.starts {
+			task.Events = append(task.Events, cluster.TaskEvent{Type: cluster.EventStarted, Time: at})
+		}
+		if got := restartedSince(100, &cluster.Allocation{TaskStates: []cluster.TaskState{task}}, "web"); got != c.want {
+			t.Errorf("starts at %v: restarted since 100 = %t", c.starts, got)
+		}
+	}
+}
