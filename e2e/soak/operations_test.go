@@ -238,9 +238,14 @@ func buildUnusedImage(s *step) error {
 }
 
 // pruneUnused may remove the images that no job uses. The other invariants show if it removes more.
+// It must refuse what another lane has begun to use.
 func pruneUnused(s *step) error {
 	clear(s.images)
-	return s.run("prune -yes")
+	output, err := s.cli("prune -yes")
+	if refused := strings.Count(output, "cannot remove"); refused > 0 && refused == strings.Count(output, "come into use since") {
+		return nil
+	}
+	return err
 }
 
 // deployBroken returns an operation that deploys a service which cannot serve its visitors, waits
