@@ -38,7 +38,7 @@ const renewalInterval = time.Minute
 const expiredRetryDelay = 5 * time.Second
 
 // clockSkewRenewalDelay is the delay after a renewal that leaves the certificate still due, because
-// this host's clock or the issuer's is wrong.
+// this host's clock or the issuer's is wrong. A change of the clock ends it.
 const clockSkewRenewalDelay = 10 * time.Minute
 
 // KeepCertificate renews the node's certificate when half of its lifetime has passed, even if it
@@ -46,7 +46,7 @@ const clockSkewRenewalDelay = 10 * time.Minute
 func KeepCertificate(ctx context.Context, r Renewal) error {
 	failing, skewed := "", false
 	for ctx.Err() == nil {
-		delay := renewalInterval
+		delay, clockChanged := renewalInterval, r.Clock.Changed()
 		err := r.RenewIfDue(ctx, r.Clock.Now())
 		if err == nil {
 			failing = ""
@@ -66,7 +66,13 @@ func KeepCertificate(ctx context.Context, r Renewal) error {
 				delay = expiredRetryDelay
 			}
 		}
-		timeutil.Sleep(ctx, delay)
+		if timeutil.Sleep(ctx, min(delay, renewalInterval)); delay > renewalInterval {
+			select {
+			case <-ctx.Done():
+			case <-time.After(delay - renewalInterval):
+			case <-clockChanged:
+			}
+		}
 	}
 	return nil
 }

@@ -3,12 +3,14 @@ package link
 import (
 	"context"
 	"log/slog"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/pki"
 )
 
@@ -50,4 +52,26 @@ func TestSkewedClockDoesNotCauseRenewalLoop(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSettingTheClockEndsTheLongRenewalDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var days, asked atomic.Int32
+		days.Store(100)
+		clock := hostclock.Open(hostclock.Config{Path: filepath.Join(t.TempDir(), "clock.json"), Wall: func() time.Time { return time.Now().AddDate(0, 0, int(days.Load())) }})
+		clock.Now()
+		ca := newTestCA(t)
+		identity := ca.identity(nodeID, pki.RoleClient)
+		go KeepCertificate(t.Context(), Renewal{Identity: identity, Clock: clock, Logger: slog.New(slog.DiscardHandler),
+			Ask: func(context.Context, []byte) ([]byte, error) {
+				asked.Add(1)
+				return ca.authority.Issue(identity.ID(), identity.Role(), identity.Public(), time.Now())
+			}})
+		<-time.After(2 * renewalInterval)
+		days.Store(200)
+		clock.Now()
+		if <-time.After(time.Second); asked.Load() != 2 {
+			t.Errorf("%d renewals, want one at the start and one after the step", asked.Load())
+		}
+	})
 }
