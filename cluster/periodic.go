@@ -165,10 +165,11 @@ func (l *Launches) after(t PeriodicAction, current int) *Launches {
 	return &after
 }
 
-// withoutSmallestGap merges the two closest ranges. The slots between them can no longer run.
+// withoutSmallestGap merges the two closest ranges of the older half. The slots between them can no
+// longer run. A recent gap can be from a clock that is ahead, and then has the true time in it.
 func withoutSmallestGap(ran []SlotRange) []SlotRange {
 	at := 1
-	for i := 2; i < len(ran); i++ {
+	for i := 2; i <= len(ran)/2; i++ {
 		if ran[i].From-ran[i-1].To < ran[at].From-ran[at-1].To {
 			at = i
 		}

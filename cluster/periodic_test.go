@@ -263,3 +263,16 @@ func TestNoSlotRunsTwiceAcrossClockSteps(t *testing.T) {
 		}
 	})
 }
+
+func TestClockThatWasAheadBlocksNoLaunchAfterManyOutages(t *testing.T) {
+	schedule, l, now := scheduleOf(t, "UTC", "* * * * *"), &Launches{Since: noon.UnixNano()}, noon
+	for range maxSlotRanges {
+		now = now.AddDate(0, 0, 7)
+		l = l.NextAction(schedule, now).After
+	}
+	l = l.NextAction(schedule, now.Add(3*time.Hour)).After
+	now = now.Add(time.Minute)
+	if got := l.NextAction(schedule, now); got.Slot != now.Unix() || len(l.Ran) != maxSlotRanges {
+		t.Errorf("action = %+v after %v, want a launch for %v", got, l.Ran, now)
+	}
+}
