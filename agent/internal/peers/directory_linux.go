@@ -185,7 +185,7 @@ func (s *snapshot) findServers() (alive, others []cluster.ID) {
 	newest := newestEpoch(s.addrs)
 	seen := map[cluster.ID]bool{}
 	for _, m := range s.members {
-		seen[m.Node] = true
+		seen[m.Node] = m.Server || m.RPC != "" // until its record has arrived, the cache tells its role
 		switch {
 		case !m.Server || m.State == cluster.MemberLeft || m.Left || m.Epoch < newest && m.State == cluster.MemberAlive:
 		case m.State == cluster.MemberAlive:

@@ -118,3 +118,14 @@ func TestLeavingServerIsReachableUntilItLeavesGossip(t *testing.T) {
 		}
 	}
 }
+
+func TestCachedServerStaysUntilItsRecordArrives(t *testing.T) {
+	id := cluster.ID{7}
+	for rpc, want := range map[string]int{"": 1, "192.0.2.1:4647": 0} { // with an address, the record says that it is a client
+		s := &snapshot{addrs: map[cluster.ID]savedPeer{id: {RPC: "192.0.2.1:4647", Server: true}},
+			members: []cluster.Member{{Record: cluster.Record{Node: id, RPC: rpc}, State: cluster.MemberAlive}}}
+		if alive, others := s.findServers(); len(alive)+len(others) != want {
+			t.Errorf("record with RPC %q: servers %v and %v, want %d", rpc, alive, others, want)
+		}
+	}
+}
