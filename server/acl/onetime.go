@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
@@ -30,10 +29,13 @@ func PutOneTime(sn *state.Snapshot, o *OneTime, secret string) (state.MetaSwap, 
 	return putObject(sn, metakey.ACLOneTimePrefix+Digest(secret), o)
 }
 
+// maxClockSkew is how far in the future a token's creation may be dated.
+const maxClockSkew = time.Hour
+
 // IsExpired reports whether the token has expired at the given time. A token with an expiration time
 // also counts as expired if a clock that was ahead has dated it, because it would outlast its TTL.
 func IsExpired(t *cluster.ACLToken, now time.Time) bool {
-	return t.ExpirationTime != nil && (!now.Before(*t.ExpirationTime) || timeutil.IsFromTheFuture(t.CreateTime, now))
+	return t.ExpirationTime != nil && (!now.Before(*t.ExpirationTime) || t.CreateTime.Sub(now) > maxClockSkew)
 }
 
 // CollectExpired returns the swaps that garbage collect a batch of the tokens and one-time tokens that
