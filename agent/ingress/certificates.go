@@ -46,7 +46,8 @@ func (s *servedCert) isTrusted(now time.Time) bool {
 	return s != nil && s.Source != route.SourceInternal && now.Before(s.Ends)
 }
 
-// internalLifetime is how long an internal certificate lasts from its issue. Its validity can start earlier.
+// internalLifetime is how long an internal certificate lasts from its issue (leafLifetime in package
+// certificate). Its validity can start earlier.
 const internalLifetime = 30 * 24 * time.Hour
 
 // needsRenewal reports whether an internal certificate is in the last third of its lifetime. Client
