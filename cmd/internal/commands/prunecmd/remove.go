@@ -49,7 +49,7 @@ func (p *pruner) removeAll(selected []*item) error {
 			if now := find(current, it); now != nil && len(now.Requires) == 0 {
 				err = p.remove(it)
 			} else if now != nil {
-				err = fmt.Errorf("its project still has data or images: remove each %s of it first", kindName(now.Requires[0]))
+				err = fmt.Errorf("its project still has data or images: remove every remaining %s first", kindName(now.Requires[0]))
 			}
 			if p.report(it, err); err != nil {
 				failed++
