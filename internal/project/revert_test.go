@@ -100,3 +100,10 @@ func TestEarlierPinStaysOnlyIfItsHostIsNeeded(t *testing.T) {
 		}
 	}
 }
+
+func TestRestartReasonNamesSecretsWithoutTheirVersions(t *testing.T) {
+	got := JobFacts{ChangedSecrets: []string{"env.PASSWORD.v12", "env.TOKEN", "file.app.v2.conf"}}.restart()
+	if want := []string{"env.PASSWORD", "env.TOKEN", "file.app.v2.conf"}; !slices.Equal(got.Names, want) {
+		t.Errorf("names = %q, want %q", got.Names, want)
+	}
+}
