@@ -90,7 +90,7 @@ func (n *Node) CutPower(d *Disk) error {
 	n.CutOff()
 	defer n.Heal()
 	for _, pid := range n.Processes() {
-		_ = unix.Kill(pid, unix.SIGSTOP) // it may have exited meanwhile
+		stopThreads(pid)
 	}
 	if err := d.Fail(); err != nil {
 		return err
@@ -103,4 +103,15 @@ func (n *Node) CutPower(d *Disk) error {
 	for unix.Unmount(d.dir, unix.MNT_DETACH) == nil { // an agent can have mounted the directory on itself
 	}
 	return d.mount()
+}
+
+// stopThreads sends SIGSTOP to each thread of a process, so that none returns from its system call.
+// After a signal to the process, its threads would run until the kernel has scheduled the receiver.
+func stopThreads(pid int) {
+	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)) // the process may have exited meanwhile
+	for _, thread := range threads {
+		if tid, err := strconv.Atoi(thread.Name()); err == nil {
+			_ = unix.Tgkill(pid, tid, unix.SIGSTOP)
+		}
+	}
 }
