@@ -228,7 +228,8 @@ const certRenewalInterval = time.Minute
 // failures. While another server is the leader, all nodes renew with that one, whose clock the cluster
 // relies on. A follower therefore only replaces a certificate that has expired: after a step of all
 // clocks, a leader could otherwise reach no follower, and so never become ready to renew theirs.
-func (ca *caManager) runCertRenewal(ctx context.Context, hasRemoteLeader func() bool) error {
+// Only a leader replaces that stopgap, because its successor is valid only by the issuer's clock.
+func (ca *caManager) runCertRenewal(ctx context.Context) error {
 	failing := false
 	for clockChanged := ca.clock.Changed(); ; {
 		wasSet := false
@@ -239,8 +240,9 @@ func (ca *caManager) runCertRenewal(ctx context.Context, hasRemoteLeader func() 
 		case <-clockChanged:
 			clockChanged, wasSet = ca.clock.Changed(), true
 		}
-		now := ca.clock.Now()
-		if (wasSet || hasRemoteLeader()) && !now.After(ca.identity.Leaf().NotAfter) {
+		now, leaf, leader := ca.clock.Now(), ca.identity.Leaf(), ca.leadership().ID
+		isIssuer := leader == ca.identity.ID() || leader.IsZero() && !pki.IsExtended(leaf)
+		if (wasSet || !isIssuer) && !now.After(leaf.NotAfter) {
 			continue
 		}
 		err := ca.renewCertificate(now)
@@ -249,12 +251,6 @@ func (ca *caManager) runCertRenewal(ctx context.Context, hasRemoteLeader func() 
 		}
 		failing = err != nil
 	}
-}
-
-// hasRemoteLeader reports whether another server is the leader.
-func (ca *caManager) hasRemoteLeader() bool {
-	id := ca.leadership().ID
-	return !id.IsZero() && id != ca.identity.ID()
 }
 
 // renewCertificate replaces the node's certificate if half of its lifetime has passed or it is not

@@ -11,10 +11,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 )
+
+func ledBy(id cluster.ID) func() Leadership { return func() Leadership { return Leadership{ID: id} } }
 
 func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 	t.Parallel()
@@ -25,7 +28,7 @@ func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 			t.Fatal(err)
 		}
 		log := new(logBuffer)
-		s := &caManager{identity: identity, logger: slog.New(slog.NewTextHandler(log, nil)),
+		s := &caManager{identity: identity, logger: slog.New(slog.NewTextHandler(log, nil)), leadership: ledBy(nodeID),
 			keys: caKeyStore{dir: dir, identity: identity, sealedInState: func() []byte { return nil }}}
 		config := identity.TLS(link.ProtocolHTTP1)
 		first, err := config.GetCertificate(nil)
@@ -34,7 +37,7 @@ func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
-		go func() { done <- s.runCertRenewal(ctx, func() bool { return false }) }()
+		go func() { done <- s.runCertRenewal(ctx) }()
 		for range 3 {
 			before := identity.Leaf()
 			<-time.After(pki.LeafLifetime/2 + certRenewalInterval)
@@ -81,10 +84,16 @@ func TestFollowerIssuesOwnCertificateOnlyOnceItHasExpired(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var led atomic.Bool
 		led.Store(true)
+		s.leadership = func() (l Leadership) {
+			if led.Load() {
+				l.ID = cluster.ID{9}
+			}
+			return l
+		}
 		done := make(chan error, 1)
 		first := identity.Leaf()
 		<-time.After(pki.LeafLifetime * 3 / 4)
-		go func() { done <- s.runCertRenewal(ctx, led.Load) }()
+		go func() { done <- s.runCertRenewal(ctx) }()
 		<-time.After(10 * certRenewalInterval)
 		synctest.Wait()
 		if identity.Leaf() != first {
@@ -104,6 +113,13 @@ func TestFollowerIssuesOwnCertificateOnlyOnceItHasExpired(t *testing.T) {
 		if leaf := identity.Leaf(); !leaf.NotAfter.After(time.Now()) || !leaf.NotBefore.Equal(second.NotBefore) {
 			t.Errorf("an expired follower has a certificate from %v to %v, want one from %v that is valid now", leaf.NotBefore, leaf.NotAfter, second.NotBefore)
 		}
+		led.Store(false)
+		extended := identity.Leaf()
+		<-time.After(2 * certRenewalInterval)
+		synctest.Wait()
+		if identity.Leaf() != extended {
+			t.Error("during an election, a follower replaced its extended certificate by its own clock")
+		}
 		cancel()
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -121,8 +137,8 @@ func TestExpiredCertificateIsReplacedAsSoonAsTheClockIsSet(t *testing.T) {
 		}
 		var months atomic.Int64
 		clock := hostclock.Open(hostclock.Config{Path: filepath.Join(dir, "clock.json"), Wall: func() time.Time { return time.Now().AddDate(0, int(months.Load()), 0) }})
-		s := &caManager{identity: identity, clock: clock, keys: caKeyStore{dir: dir, identity: identity, sealedInState: func() []byte { return nil }}}
-		go s.runCertRenewal(t.Context(), func() bool { return true })
+		s := &caManager{identity: identity, clock: clock, leadership: ledBy(cluster.ID{9}), keys: caKeyStore{dir: dir, identity: identity, sealedInState: func() []byte { return nil }}}
+		go s.runCertRenewal(t.Context())
 		synctest.Wait()
 		months.Store(2)
 		later := clock.Now()

@@ -253,7 +253,7 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return s.liveness.runRelay(ctx) })
 	group.Go(func() error { return s.raftNode.watch(ctx, s.logger) })
 	group.Go(func() error { s.raftNode.compactBySize(ctx, s.logger); return nil })
-	group.Go(func() error { return s.ca.runCertRenewal(ctx, s.ca.hasRemoteLeader) })
+	group.Go(func() error { return s.ca.runCertRenewal(ctx) })
 	if s.config.Beats != nil {
 		group.Go(func() error { return link.ServeHeartbeats(ctx, s.config.Beats, s.liveness.handleHeartbeat) })
 	}

@@ -182,12 +182,12 @@ func (a *Authority) sign(template *x509.Certificate, public *ecdsa.PublicKey, no
 // Due reports whether a certificate should be renewed: half of its lifetime has passed, it is not
 // valid yet, or it is a stopgap.
 func Due(leaf *x509.Certificate, now time.Time) bool {
-	return !now.Before(leaf.NotAfter.Add(-LeafLifetime/2)) || now.Before(leaf.NotBefore) || isExtended(leaf)
+	return !now.Before(leaf.NotAfter.Add(-LeafLifetime/2)) || now.Before(leaf.NotBefore) || IsExtended(leaf)
 }
 
-// isExtended reports whether IssueSince has made the certificate. It stands in for an expired one, by a
+// IsExtended reports whether IssueSince has made the certificate. It stands in for an expired one, by a
 // clock that may be wrong.
-func isExtended(leaf *x509.Certificate) bool {
+func IsExtended(leaf *x509.Certificate) bool {
 	return leaf.NotAfter.Sub(leaf.NotBefore) > LeafLifetime+clockTolerance+time.Minute
 }
 
@@ -329,7 +329,7 @@ func TLS(authority *x509.Certificate, own func() *tls.Certificate, now func() ti
 // clock and an attacker gains nothing by using it early.
 func verificationTime(now time.Time, own *tls.Certificate, peer *x509.Certificate) time.Time {
 	at := now
-	if own != nil && own.Leaf != nil && !isValidAt(peer, now) && (!isValidAt(own.Leaf, now) || isExtended(own.Leaf)) && !peer.NotBefore.After(own.Leaf.NotAfter) {
+	if own != nil && own.Leaf != nil && !isValidAt(peer, now) && (!isValidAt(own.Leaf, now) || IsExtended(own.Leaf)) && !peer.NotBefore.After(own.Leaf.NotAfter) {
 		at = own.Leaf.NotBefore
 	}
 	if at.Before(peer.NotBefore) {
