@@ -46,8 +46,17 @@ const clockSkewRenewalDelay = 10 * time.Minute
 func KeepCertificate(ctx context.Context, r Renewal) error {
 	failing, skewed := "", false
 	for ctx.Err() == nil {
-		delay, clockChanged := renewalInterval, r.Clock.Changed()
-		err := r.RenewIfDue(ctx, r.Clock.Now())
+		delay, clockChanged, now := renewalInterval, r.Clock.Changed(), r.assumedTime()
+		if !r.Identity.Due(now) {
+			failing, skewed = "", false
+			select {
+			case <-ctx.Done():
+			case <-time.After(delay):
+			case <-r.Identity.becameOutdated:
+			}
+			continue
+		}
+		err := r.RenewIfDue(ctx, now)
 		if err == nil {
 			failing = ""
 			if leaf := r.Identity.Leaf(); r.Identity.Due(r.Clock.Now()) {
@@ -62,7 +71,7 @@ func KeepCertificate(ctx context.Context, r Renewal) error {
 				r.Logger.Error("cannot renew the node certificate, retrying", "until", r.Identity.Leaf().NotAfter, "err", err)
 			}
 			failing = err.Error()
-			if r.Clock.Now().After(r.Identity.Leaf().NotAfter) {
+			if r.assumedTime().After(r.Identity.Leaf().NotAfter) {
 				delay = expiredRetryDelay
 			}
 		}
@@ -77,31 +86,59 @@ func KeepCertificate(ctx context.Context, r Renewal) error {
 	return nil
 }
 
+// assumedTime returns the node's time, or a time after the expiry of a certificate that is outdated.
+func (r *Renewal) assumedTime() time.Time {
+	if r.Identity.outdated.Load() {
+		return r.Identity.Leaf().NotAfter.Add(time.Second)
+	}
+	return r.Clock.Now()
+}
+
 // RenewIfDue renews the node's certificate if it is due.
 func (r *Renewal) RenewIfDue(ctx context.Context, now time.Time) error {
 	if !r.Identity.Due(now) {
 		return nil
 	}
-	certificate, err := r.renew(ctx)
+	certificate, err := r.renew(ctx, now.After(r.Identity.Leaf().NotAfter))
 	if err != nil {
 		return fmt.Errorf("renew node certificate: %w", err)
 	}
 	return r.Identity.Install(certificate)
 }
 
-func (r *Renewal) renew(ctx context.Context) ([]byte, error) {
-	var failures error = cluster.Errorf(cluster.CodeUnavailable, "no known servers")
-	if r.Ask != nil {
-		key, err := r.Identity.PublicDER()
-		if err != nil {
-			return nil, err
-		}
-		certificate, err := r.Ask(ctx, key)
-		if err == nil {
+// renew requests a certificate. With an expired one it starts at the join port, because the servers
+// reject a member connection, and that is retried for seconds.
+func (r *Renewal) renew(ctx context.Context, expired bool) ([]byte, error) {
+	if r.Ask == nil {
+		return r.renewAtJoinPort(ctx)
+	}
+	if r.Addresses == nil || len(r.Addresses()) == 0 {
+		return r.renewAsMember(ctx)
+	}
+	if !expired {
+		if certificate, err := r.renewAsMember(ctx); err == nil {
 			return certificate, nil
 		}
-		failures = err
 	}
+	certificate, err := r.renewAtJoinPort(ctx)
+	if err != nil && expired { // it may have expired only by this host's clock
+		if certificate, err := r.renewAsMember(ctx); err == nil {
+			return certificate, nil
+		}
+	}
+	return certificate, err
+}
+
+func (r *Renewal) renewAsMember(ctx context.Context) ([]byte, error) {
+	key, err := r.Identity.PublicDER()
+	if err != nil {
+		return nil, err
+	}
+	return r.Ask(ctx, key)
+}
+
+func (r *Renewal) renewAtJoinPort(ctx context.Context) ([]byte, error) {
+	var failures error = cluster.Errorf(cluster.CodeUnavailable, "no known servers")
 	dial := r.Dial
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext

@@ -2,7 +2,11 @@ package link
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
 	"log/slog"
+	"net"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -74,4 +78,67 @@ func TestSettingTheClockEndsTheLongRenewalDelay(t *testing.T) {
 			t.Errorf("%d renewals, want one at the start and one after the step", asked.Load())
 		}
 	})
+}
+
+// A host without a hardware clock cannot tell that it was off for months.
+func TestNewerServerCertificateCausesRenewal(t *testing.T) {
+	const day = 24 * time.Hour
+	for name, c := range map[string]struct {
+		role     pki.Role
+		later    time.Duration
+		extended bool
+		want     int32
+	}{
+		"server, months later": {role: pki.RoleServer, later: 90 * day, want: 1},
+		"server, days later":   {role: pki.RoleServer, later: 14 * day},
+		"extended":             {role: pki.RoleServer, later: 90 * day, extended: true},
+		"client":               {role: pki.RoleClient, later: 90 * day},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ca, issued := newTestCA(t), time.Now().Add(c.later)
+			identity, peer := ca.identity(nodeID, pki.RoleClient), ca.identity(otherID, c.role)
+			var since time.Time
+			if c.extended {
+				since = time.Now()
+			}
+			certificate, err := ca.authority.IssueSince(otherID, c.role, peer.Public(), since, issued)
+			if err := errors.Join(err, peer.Install(certificate)); err != nil {
+				t.Fatal(err)
+			}
+			var asked atomic.Int32
+			go KeepCertificate(t.Context(), Renewal{Identity: identity, Logger: slog.New(slog.DiscardHandler),
+				Ask: func(context.Context, []byte) ([]byte, error) {
+					asked.Add(1)
+					return ca.authority.Issue(identity.ID(), identity.Role(), identity.Public(), time.Now())
+				}})
+			synctest.Wait()
+			state := tls.ConnectionState{PeerCertificates: []*x509.Certificate{peer.Leaf()}, NegotiatedProtocol: ProtocolHTTP1}
+			if err := identity.TLS(ProtocolHTTP1).VerifyConnection(state); err != nil {
+				t.Fatal(err)
+			}
+			for _, wait := range []time.Duration{time.Second, time.Hour} {
+				if <-time.After(wait); asked.Load() != c.want {
+					t.Errorf("%s: %d renewals after %v, want %d", name, asked.Load(), wait, c.want)
+				}
+			}
+		})
+	}
+}
+
+func TestExpiredCertificateTriesTheJoinPortFirst(t *testing.T) {
+	for age, want := range map[time.Duration]string{pki.LeafLifetime * 3 / 4: "member, join port", 2 * pki.LeafLifetime: "join port, member"} {
+		var tried []string
+		r := Renewal{Identity: newTestCA(t).identity(nodeID, pki.RoleClient), Addresses: func() []string { return []string{"server:4647"} },
+			Ask: func(context.Context, []byte) ([]byte, error) {
+				tried = append(tried, "member")
+				return nil, errors.New("refused")
+			},
+			Dial: func(context.Context, string, string) (net.Conn, error) {
+				tried = append(tried, "join port")
+				return nil, errors.New("refused")
+			}}
+		if err := r.RenewIfDue(t.Context(), time.Now().Add(age)); err == nil || strings.Join(tried, ", ") != want {
+			t.Errorf("age %v: tried %q with the result %v, want %s and an error", age, tried, err, want)
+		}
+	}
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/pki"
 )
 
@@ -51,6 +52,11 @@ type Identity struct {
 	key         *ecdsa.PrivateKey
 	certificate atomic.Pointer[tls.Certificate]
 	issued      *sync.Map // node ID to the hash of its last certificate that Verify accepted
+
+	// outdated is set when a server has presented a certificate that was issued after the node's became
+	// due. It proves that time has passed, which a host without a hardware clock cannot know.
+	outdated       atomic.Bool
+	becameOutdated chan struct{} // buffered
 }
 
 // WriteIdentity stores an identity, given in PEM, in the directory, which it creates with mode
@@ -81,7 +87,7 @@ func OpenIdentity(dir string) (*Identity, error) {
 	if !HasIdentity(dir) {
 		return nil, fmt.Errorf("read identity in %s: %w", dir, ErrNoIdentity)
 	}
-	i := &Identity{dir: dir, issued: new(sync.Map)}
+	i := &Identity{dir: dir, issued: new(sync.Map), becameOutdated: make(chan struct{}, 1)}
 	path := filepath.Join(dir, caCertFile)
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -157,6 +163,7 @@ func (i *Identity) Install(certificate []byte) error {
 	next := *i.certificate.Load()
 	next.Certificate, next.Leaf = [][]byte{leaf.Raw}, leaf
 	i.certificate.Store(&next)
+	i.outdated.Store(false)
 	return nil
 }
 
@@ -173,7 +180,24 @@ func (i *Identity) Reissue(dir string, authority, certificate []byte) error {
 // TLS returns the configuration for connections with the given protocols. It picks up renewed
 // certificates.
 func (i *Identity) TLS(protocols ...string) *tls.Config {
-	return pki.TLS(i.authority, i.certificate.Load, time.Now, protocols...)
+	config := pki.TLS(i.authority, i.certificate.Load, time.Now, protocols...)
+	verify := config.VerifyConnection
+	config.VerifyConnection = func(s tls.ConnectionState) error {
+		err := verify(s)
+		if err == nil && outdates(s.PeerCertificates[0], i.Leaf()) {
+			i.outdated.Store(true)
+			wakeup.Send(i.becameOutdated)
+		}
+		return err
+	}
+	return config
+}
+
+// outdates reports whether a server's certificate was issued after own became due. Servers renew theirs
+// at the same age, so that holds by the time that own expires.
+func outdates(peer, own *x509.Certificate) bool {
+	_, role, _ := pki.Identity(peer)
+	return role == pki.RoleServer && !pki.IsExtended(peer) && peer.NotAfter.Sub(own.NotAfter) >= pki.LeafLifetime/2
 }
 
 // certWithCA returns the node's certificate followed by the CA's, because a joining node has only
