@@ -50,7 +50,7 @@ func (s *Server) RefusedRoutes() []api.Problem {
 }
 
 func (s *Server) problemInput() problems.Input {
-	in := problems.Input{Now: time.Now(), Snapshot: s.Snapshot(), Leaderless: s.Leadership().ID.IsZero(), Members: s.nodes.membersByID()}
+	in := problems.Input{Now: time.Now(), ClusterTime: s.Time(), Snapshot: s.Snapshot(), Leaderless: s.Leadership().ID.IsZero(), Members: s.nodes.membersByID()}
 	if err := s.RejoinError(); err != nil { // its own Raft instance hears from no leader
 		in.Leaderless = errors.Is(err, errNoLeader)
 	}

@@ -17,5 +17,5 @@ func (s *Server) deployProjects(ctx context.Context) error {
 		return nil
 	}
 	return projects.Deploy(ctx, projects.Config{Store: s.store, Apply: s.Apply, ApplyWithoutAdmission: s.applyWithoutAdmission,
-		Sealer: s, Open: s.dataKeys.Open, CallNode: s.config.CallNode, Checks: &s.projectChecks, Logger: s.logger})
+		Sealer: s, Open: s.dataKeys.Open, CallNode: s.config.CallNode, Checks: &s.projectChecks, Logger: s.logger, ClusterTime: s.Time})
 }

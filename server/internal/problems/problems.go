@@ -29,6 +29,8 @@ type Input struct {
 
 	Routes      []routes.Declaration
 	RoutesError error // why they are unknown
+
+	ClusterTime time.Time // decides whether a token has expired
 }
 
 // finder collects the problems of one Input.

@@ -41,7 +41,7 @@ func (f *finder) findStaleSync(p *projects.Project) {
 	if !p.LastSuccess.IsZero() {
 		lastSuccess = "its last sync was at " + formatTime(p.LastSuccess)
 	}
-	switch _, ownerErr := projects.OwnerAuthorizer(f.Snapshot, p.Key, p.Owner, f.Now); {
+	switch _, ownerErr := projects.OwnerAuthorizer(f.Snapshot, p.Key, p.Owner, f.ClusterTime); {
 	case ownerErr != nil:
 		problem.Detail, problem.Remedy, problem.Command = ownerErr.Error(), "Become its owner", p.Command("update")
 	case p.Fetch.Error != "" && f.Now.Sub(p.Fetch.FailingSince) >= staleAfter:

@@ -33,6 +33,8 @@ type Config struct {
 	CallNode func(ctx context.Context, node cluster.ID, method, url string, body []byte, out any) error
 	Checks   *Checks
 	Logger   *slog.Logger
+
+	ClusterTime func() time.Time // decides whether an owner's token has expired
 }
 
 // controller is one term of the leader's loop.
@@ -73,7 +75,7 @@ func (c *controller) round(ctx context.Context) error {
 	projects, keys := c.load(sn), WatchKeys()
 	wake := c.startChecks(ctx, sn, projects, now)
 	for _, p := range projects {
-		s := nextStep(sn, p, now, NewID(rand.Text()))
+		s := nextStep(sn, p, now, c.ClusterTime(), NewID(rand.Text()))
 		if err := c.take(ctx, sn, p.Key, s, now); err != nil {
 			return fmt.Errorf("project %s: %w", p.Key, err)
 		}

@@ -22,6 +22,7 @@ import (
 )
 
 // OwnerAuthorizer returns the current permissions of a project's owner, or an error if they cannot deploy it.
+// now is the cluster time, by which tokens expire.
 func OwnerAuthorizer(sn *state.Snapshot, key Key, owner api.ProjectOwner, now time.Time) (*acl.Authorizer, error) {
 	lost := func(reason string) (*acl.Authorizer, error) {
 		return nil, cluster.Errorf(cluster.CodeForbidden, "its owner, %s, %s: become the owner with `%s`", owner.Name, reason, key.Command("update"))
@@ -35,9 +36,6 @@ func OwnerAuthorizer(sn *state.Snapshot, key Key, owner api.ProjectOwner, now ti
 	token, err := acl.Token(sn, owner.Token)
 	if err != nil {
 		return nil, err
-	}
-	if token != nil && now.Before(token.CreateTime) { // some callers have only their host's clock, which can be in 1970
-		now = token.CreateTime
 	}
 	if token == nil || acl.IsExpired(&token.ACLToken, now) {
 		return lost("has expired or was deleted")

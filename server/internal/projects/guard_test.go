@@ -139,13 +139,26 @@ func TestAnotherProjectsDataNeedsAnOptIn(t *testing.T) {
 	}
 }
 
-func TestOwnerIsValidOnAHostThatHasBootedInThePast(t *testing.T) {
-	inWorld(t, func(w *world) {
-		token := cluster.ACLToken{AccessorID: "ada", Type: cluster.ACLTokenManagement, CreateTime: time.Now(), ExpirationTime: new(time.Now().Add(time.Hour))}
-		swaps, err := acl.PutToken(w.store.Snapshot(), acl.TokenRecord{ACLToken: token}, "secret")
-		w.must(err)
-		w.commit(&state.SwapMeta{Swaps: swaps})
-		_, err = OwnerAuthorizer(w.store.Snapshot(), shop, api.ProjectOwner{Name: "Ada", Token: "ada"}, time.Unix(60, 0))
-		w.must(err)
-	})
+func TestOwnerExpiresByClusterTime(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for _, lag := range []time.Duration{year, 0} { // without the lag, a clock that was ahead has dated the token
+		inWorld(t, func(w *world) {
+			w.stop()
+			w.clockLag = lag
+			w.elect()
+			created := time.Now().Add(year)
+			token := cluster.ACLToken{AccessorID: "ada", Type: cluster.ACLTokenManagement, CreateTime: created, ExpirationTime: new(created.Add(time.Hour))}
+			swaps, err := acl.PutToken(w.store.Snapshot(), acl.TokenRecord{ACLToken: token}, "secret")
+			w.must(err)
+			w.commit(&state.SwapMeta{Swaps: swaps})
+			w.addShop()
+			w.edit(shop, func(e *Edit) error { e.Owner = api.ProjectOwner{Name: "Ada", Token: "ada"}; return nil })
+			w.push("c2")
+			if lag == 0 {
+				w.expectSync(api.SyncFailed, "its owner, Ada, has expired")
+			} else if run := w.running(); run.Owner.Name != "Ada" {
+				t.Errorf("the run has the owner %v", run.Owner)
+			}
+		})
+	}
 }

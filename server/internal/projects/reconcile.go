@@ -52,11 +52,13 @@ type reconciler struct {
 	now   time.Time
 	newID string
 	wake  time.Time
+
+	clusterTime time.Time
 }
 
 // nextStep returns the most urgent step. newID is for a run that it queues.
-func nextStep(sn *state.Snapshot, p *Project, now time.Time, newID string) step {
-	r := &reconciler{Project: p, sn: sn, now: now, newID: newID}
+func nextStep(sn *state.Snapshot, p *Project, now, clusterTime time.Time, newID string) step {
+	r := &reconciler{Project: p, sn: sn, now: now, clusterTime: clusterTime, newID: newID}
 	for i := range slices.Backward(p.Runs) {
 		if s := r.advance(&p.Runs[i]); s.acts() {
 			return s
@@ -127,7 +129,7 @@ func (r *reconciler) startPending(run *Run) step {
 	if run.deploys() && r.newestRun(func(o *Run) bool { return o.deploys() && o.State == api.RunRunning }) != nil {
 		return step{}
 	}
-	if _, err := OwnerAuthorizer(r.sn, r.Key, run.Owner, r.now); err != nil {
+	if _, err := OwnerAuthorizer(r.sn, r.Key, run.Owner, r.clusterTime); err != nil {
 		return finishing(run, interrupted("%v", err))
 	}
 	if run.Kind == api.RunSync && run.Trigger != api.TriggerUser && r.UsesValues && valuesIndex(r.sn, r.Key) == 0 {

@@ -53,6 +53,8 @@ func (xorSealer) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
 // world is a state store with one node, the leader's loop, a repository and a registry. Tests act as
 // the users and as the runs.
 type world struct {
+	clockLag time.Duration // how far the leader's clock is behind the cluster time
+
 	t      *testing.T
 	store  *state.Store
 	checks Checks
@@ -91,7 +93,7 @@ func (w *world) elect() {
 	var leader sync.WaitGroup
 	leader.Go(func() {
 		if err := Deploy(ctx, Config{Store: w.store, Apply: w.admit, ApplyWithoutAdmission: w.apply,
-			Sealer: xorSealer{}, Open: w.keys.Open, CallNode: w.callNode, Checks: &w.checks, Logger: slog.New(slog.DiscardHandler)}); err != nil {
+			Sealer: xorSealer{}, Open: w.keys.Open, CallNode: w.callNode, Checks: &w.checks, ClusterTime: func() time.Time { return time.Now().Add(w.clockLag) }, Logger: slog.New(slog.DiscardHandler)}); err != nil {
 			w.t.Error(err)
 		}
 	})
