@@ -154,9 +154,9 @@ func (l *Launches) after(t PeriodicAction, current int) *Launches {
 	} else {
 		place, _ := slices.BinarySearchFunc(after.Ran, t.Slot, func(r SlotRange, slot int64) int { return int(r.From - slot) })
 		after.Ran = slices.Insert(after.Ran, place, SlotRange{t.Slot, t.Slot})
-	}
-	if len(after.Ran) > maxSlotRanges {
-		after.Ran = withoutSmallestGap(after.Ran)
+		if len(after.Ran) > maxSlotRanges {
+			after.Ran = withoutSmallestGap(after.Ran, place)
+		}
 	}
 	if t.Missed > 0 {
 		after.Missed += t.Missed
@@ -166,11 +166,12 @@ func (l *Launches) after(t PeriodicAction, current int) *Launches {
 }
 
 // withoutSmallestGap merges the two closest ranges of the older half. The slots between them can no
-// longer run. A recent gap can be from a clock that is ahead, and then has the true time in it.
-func withoutSmallestGap(ran []SlotRange) []SlotRange {
-	at := 1
-	for i := 2; i <= len(ran)/2; i++ {
-		if ran[i].From-ran[i-1].To < ran[at].From-ran[at-1].To {
+// longer run. A recent gap, or one next to the added range, can be from a wrong clock, and then has the
+// true time in it.
+func withoutSmallestGap(ran []SlotRange, added int) []SlotRange {
+	at := 0
+	for i := 1; i <= len(ran)/2; i++ {
+		if i != added && i-1 != added && (at == 0 || ran[i].From-ran[i-1].To < ran[at].From-ran[at-1].To) {
 			at = i
 		}
 	}

@@ -265,14 +265,19 @@ func TestNoSlotRunsTwiceAcrossClockSteps(t *testing.T) {
 }
 
 func TestClockThatWasAheadBlocksNoLaunchAfterManyOutages(t *testing.T) {
-	schedule, l, now := scheduleOf(t, "UTC", "* * * * *"), &Launches{Since: noon.UnixNano()}, noon
-	for range maxSlotRanges {
-		now = now.AddDate(0, 0, 7)
-		l = l.NextAction(schedule, now).After
-	}
-	l = l.NextAction(schedule, now.Add(3*time.Hour)).After
-	now = now.Add(time.Minute)
-	if got := l.NextAction(schedule, now); got.Slot != now.Unix() || len(l.Ran) != maxSlotRanges {
-		t.Errorf("action = %+v after %v, want a launch for %v", got, l.Ran, now)
+	for early := range maxSlotRanges { // the number of ranges from a clock that was years ahead
+		schedule, l, now := scheduleOf(t, "UTC", "* * * * *"), &Launches{Since: noon.UnixNano()}, noon
+		for i := range early {
+			l = l.NextAction(schedule, now.AddDate(5+i, 0, 0)).After
+		}
+		for range maxSlotRanges - early {
+			now = now.AddDate(0, 0, 7)
+			l = l.NextAction(schedule, now).After
+		}
+		l = l.NextAction(schedule, now.Add(3*time.Hour)).After
+		now = now.Add(time.Minute)
+		if got := l.NextAction(schedule, now); got.Slot != now.Unix() || len(l.Ran) != maxSlotRanges {
+			t.Errorf("%d early ranges: action = %+v after %v, want a launch for %v", early, got, l.Ran, now)
+		}
 	}
 }
