@@ -89,26 +89,37 @@ func ItemNames(keys []string) (names []string) {
 // KeepingNode returns a copy of an earlier version whose constraints on a node's name or ID are those of
 // the current version. A rollback moves no data, so the job must stay with it.
 func KeepingNode(target, current *cluster.Job) *cluster.Job {
-	keep := func(earlier, now []cluster.Constraint) (kept []cluster.Constraint) {
-		for _, c := range earlier {
-			if c.Operand != "=" || c.LTarget != "${node.unique.name}" && c.LTarget != "${node.unique.id}" {
-				kept = append(kept, c)
-			} else if i := slices.IndexFunc(now, func(pin cluster.Constraint) bool { return pin.Operand == "=" && pin.LTarget == c.LTarget }); i >= 0 {
-				kept = append(kept, now[i])
-			} else if c.LTarget == "${node.unique.id}" || WritesHostPaths(target) { // only the earlier version needs that host
-				kept = append(kept, c)
-			}
-		}
-		return kept
-	}
 	next := *target
 	next.TaskGroups = slices.Clone(target.TaskGroups)
 	for i, g := range next.TaskGroups {
 		if now := current.Group(g.Name); now != nil {
-			next.TaskGroups[i].Constraints = keep(g.Constraints, now.Constraints)
+			next.TaskGroups[i].Constraints = withCurrentPins(g.Constraints, now.Constraints, WritesHostPaths(target))
 		}
 	}
 	return &next
+}
+
+// withCurrentPins implements KeepingNode for one group. An earlier pin stays if only the earlier version
+// needs that host. A name and an ID always come from the same version, because they could contradict.
+func withCurrentPins(earlier, current []cluster.Constraint, needsHost bool) (kept []cluster.Constraint) {
+	const name, id = "${node.unique.name}", "${node.unique.id}"
+	find := func(in []cluster.Constraint, target string) int {
+		return slices.IndexFunc(in, func(c cluster.Constraint) bool { return c.Operand == "=" && c.LTarget == target })
+	}
+	hadID := find(earlier, id) >= 0
+	if hadID && find(current, id) < 0 {
+		return earlier
+	}
+	for _, c := range earlier {
+		if c.Operand != "=" || c.LTarget != name && c.LTarget != id {
+			kept = append(kept, c)
+		} else if i := find(current, c.LTarget); i >= 0 {
+			kept = append(kept, current[i])
+		} else if needsHost && !hadID {
+			kept = append(kept, c)
+		}
+	}
+	return kept
 }
 
 // secretKeys is like itemKeys for the values that a Kubernetes workload has from Secrets.

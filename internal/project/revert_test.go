@@ -101,6 +101,27 @@ func TestEarlierPinStaysOnlyIfItsHostIsNeeded(t *testing.T) {
 	}
 }
 
+func TestRollbackDoesNotMixPinsOfTwoNodes(t *testing.T) {
+	name := func(node string) cluster.Constraint {
+		return cluster.Constraint{LTarget: "${node.unique.name}", Operand: "=", RTarget: node}
+	}
+	id := func(node string) cluster.Constraint {
+		return cluster.Constraint{LTarget: "${node.unique.id}", Operand: "=", RTarget: node}
+	}
+	for _, c := range []struct{ current, want []cluster.Constraint }{
+		{[]cluster.Constraint{id("b")}, []cluster.Constraint{id("b")}},
+		{[]cluster.Constraint{name("b")}, []cluster.Constraint{name("a"), id("a")}},
+		{[]cluster.Constraint{name("b"), id("b")}, []cluster.Constraint{name("b"), id("b")}},
+	} {
+		earlier, current := jobReading(), jobReading()
+		earlier.TaskGroups[0].Constraints, current.TaskGroups[0].Constraints = []cluster.Constraint{name("a"), id("a")}, c.current
+		earlier.TaskGroups[0].Tasks[0].Config = map[string]any{"volumes": []any{"/srv/data:/data"}}
+		if got := KeepingNode(earlier, current).TaskGroups[0].Constraints; !slices.Equal(got, c.want) {
+			t.Errorf("current pins %v: constraints = %v, want %v", c.current, got, c.want)
+		}
+	}
+}
+
 func TestRestartReasonNamesSecretsWithoutTheirVersions(t *testing.T) {
 	got := JobFacts{ChangedSecrets: []string{"env.PASSWORD.v12", "env.TOKEN", "file.app.v2.conf"}}.restart()
 	if want := []string{"env.PASSWORD", "env.TOKEN", "file.app.v2.conf"}; !slices.Equal(got.Names, want) {
