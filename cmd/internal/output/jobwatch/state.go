@@ -94,9 +94,15 @@ func (s *State) findEval(id cluster.ID) *cluster.Evaluation {
 
 // latestAttempt returns the latest evaluation that tried to place the change. That is the change's
 // own evaluation or, if failed placements were retried, the evaluation that retried them, which can
-// be the next step of a deployment. It returns nil if the evaluation is unknown.
+// be the next step of a deployment. Garbage collection can delete a finished evaluation before the
+// change has ended. The result is then one that is still due or blocked, or nil.
 func (s *State) latestAttempt() *cluster.Evaluation {
 	e := s.Evaluation()
+	if e == nil && !s.EvalID.IsZero() {
+		if i := slices.IndexFunc(s.Evals, func(e *cluster.Evaluation) bool { return !e.Done() && e.WaitUntil == 0 }); i >= 0 {
+			return s.Evals[i]
+		}
+	}
 	for range s.Evals {
 		if e == nil || len(e.FailedTGAllocs) == 0 {
 			break
@@ -146,7 +152,7 @@ func (s *State) Result() Result {
 	case s.isPurged():
 		return Result{Done: true, Provisional: true, Status: exitcode.Error,
 			Text: fmt.Sprintf("Job %q no longer exists: it was purged, or this address now belongs to another cluster", s.Job.ID)}
-	case e == nil && !s.EvalID.IsZero(), e != nil && e.Status == cluster.EvalPending:
+	case e != nil && e.Status == cluster.EvalPending:
 		return Result{}
 	case e != nil && e.Status == cluster.EvalFailed:
 		return Result{Done: true, Status: exitcode.Failed, Text: fmt.Sprintf("Evaluation %q failed: %s", s.FormatID(e.ID), e.StatusDescription)}
@@ -200,7 +206,7 @@ func (s *State) replacedResult() Result {
 	for _, a := range s.Allocs {
 		switch {
 		case a.ID != s.AllocID:
-		case !a.ClientStatus.Terminal(), e == nil && !s.EvalID.IsZero(), e != nil && e.Status == cluster.EvalPending:
+		case !a.ClientStatus.Terminal(), e != nil && e.Status == cluster.EvalPending:
 			return Result{}
 		case e != nil && len(e.FailedTGAllocs) > 0:
 			return Result{Done: true, Provisional: true, Status: exitcode.Failed, Text: s.unplacedText(e)}
