@@ -42,6 +42,7 @@ var faults = []fault{
 	{name: "all hosts off for months", run: offForMonths},
 	{name: "some hosts off for days", run: offForDays, waits: true},
 	{name: "boot in 1970", run: bootIn1970},
+	{name: "a host returns without a clock", run: returnWithoutClock, waits: true},
 	{name: "one clock jumps", run: func(s *step) error { return s.jumpClocks(s.oneHost()) }},
 	{name: "all clocks jump", run: func(s *step) error { return s.jumpClocks(s.hosts) }},
 }
@@ -282,6 +283,26 @@ func bootIn1970(s *step) error {
 			return s.hold()
 		},
 		func() error { return s.setClocks(hosts, s.elapsed) })
+}
+
+// returnWithoutClock keeps a host off until its certificate has expired. It boots in 1970, and must
+// rejoin before NTP sets its clock.
+func returnWithoutClock(s *step) error {
+	off := s.hosts[len(s.hosts)-1:] // not the only server
+	return inOrder(
+		func() error {
+			return s.powerCycle(off, func() error {
+				return inOrder(func() error { return s.passTime(between(s.rng, 31*day, 60*day)) },
+					func() error { return s.setClocks(off, offsetTo1970()) })
+			})
+		},
+		func() error {
+			return s.await("a command on the host that has returned", func(ctx context.Context) error {
+				_, err := off[0].CLI(ctx, "job", "status")
+				return err
+			})
+		},
+		func() error { return s.setClocks(off, s.elapsed) })
 }
 
 // jumpClocks sets the clocks of running hosts ahead or back by hours to months, and corrects them.
