@@ -271,7 +271,7 @@ func TestClockThatWasAheadBlocksNoLaunchAfterManyOutages(t *testing.T) {
 			l = l.NextAction(schedule, now.AddDate(5+i, 0, 0)).After
 		}
 		for range maxSlotRanges - early {
-			now = now.AddDate(0, 0, 7)
+			now = now.Add(4 * time.Hour)
 			l = l.NextAction(schedule, now).After
 		}
 		l = l.NextAction(schedule, now.Add(3*time.Hour)).After
