@@ -246,6 +246,9 @@ func (ca *caManager) runCertRenewal(ctx context.Context) error {
 			continue
 		}
 		err := ca.renewCertificate(now)
+		if errors.Is(err, errNoCAKey) { // the log has not been replayed yet; the leader renews the certificate
+			continue
+		}
 		if err != nil && !failing {
 			ca.logger.Error("cannot renew the node certificate, retrying", "until", ca.identity.Leaf().NotAfter, "err", err)
 		}

@@ -149,6 +149,24 @@ func TestExpiredCertificateIsReplacedAsSoonAsTheClockIsSet(t *testing.T) {
 	})
 }
 
+func TestFollowerThatHasNotReplayedTheCAKeyLogsNoRenewalError(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		identity, err := ensureIdentity(t.TempDir(), nodeID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		log := new(logBuffer)
+		s := &caManager{identity: identity, logger: slog.New(slog.NewTextHandler(log, nil)), leadership: ledBy(cluster.ID{9}),
+			keys: caKeyStore{dir: t.TempDir(), identity: identity, sealedInState: func() []byte { return nil }}}
+		<-time.After(2 * pki.LeafLifetime)
+		go s.runCertRenewal(t.Context())
+		if <-time.After(2 * certRenewalInterval); log.String() != "" {
+			t.Errorf("logged %s", log)
+		}
+	})
+}
+
 // A truncated seal key is invalid, and the leader would reject it.
 func TestDamagedSealKeyIsRegenerated(t *testing.T) {
 	v := caKeyStore{dir: t.TempDir()}
