@@ -42,13 +42,14 @@ const expiredRetryDelay = 5 * time.Second
 const clockSkewRenewalDelay = 10 * time.Minute
 
 // KeepCertificate renews the node's certificate when half of its lifetime has passed, even if it
-// has expired, until ctx is done. Failures are retried and logged once.
+// has expired, until ctx is done. Failures are logged and retried.
 func KeepCertificate(ctx context.Context, r Renewal) error {
-	failing, skewed := "", false
+	failing, skewed := failureLog{logger: r.Logger}, false
 	for ctx.Err() == nil {
 		delay, clockChanged, now := renewalInterval, r.Clock.Changed(), r.assumedTime()
 		if !r.Identity.Due(now) {
-			failing, skewed = "", false
+			failing.reset()
+			skewed = false
 			select {
 			case <-ctx.Done():
 			case <-time.After(delay):
@@ -58,7 +59,7 @@ func KeepCertificate(ctx context.Context, r Renewal) error {
 		}
 		err := r.RenewIfDue(ctx, now)
 		if err == nil {
-			failing = ""
+			failing.reset()
 			if leaf := r.Identity.Leaf(); r.Identity.Due(r.Clock.Now()) {
 				delay = clockSkewRenewalDelay
 				if !skewed {
@@ -67,10 +68,7 @@ func KeepCertificate(ctx context.Context, r Renewal) error {
 			}
 			skewed = delay == clockSkewRenewalDelay
 		} else if ctx.Err() == nil {
-			if failing != err.Error() {
-				r.Logger.Error("cannot renew the node certificate, retrying", "until", r.Identity.Leaf().NotAfter, "err", err)
-			}
-			failing = err.Error()
+			failing.add(err, r.Identity.Leaf().NotAfter)
 			if r.assumedTime().After(r.Identity.Leaf().NotAfter) {
 				delay = expiredRetryDelay
 			}
@@ -84,6 +82,30 @@ func KeepCertificate(ctx context.Context, r Renewal) error {
 		}
 	}
 	return nil
+}
+
+// failureLog logs each cause of failed renewals once. It is an error only after renewalInterval, because
+// a node often boots before the servers.
+type failureLog struct {
+	logger *slog.Logger
+	since  time.Time // of the first failure in a row
+	text   string    // of the last failure
+	level  slog.Level
+}
+
+func (f *failureLog) reset() { *f = failureLog{logger: f.logger} }
+
+func (f *failureLog) add(err error, expiry time.Time) {
+	level := slog.LevelWarn
+	if f.since.IsZero() {
+		f.since = time.Now()
+	} else if time.Since(f.since) >= renewalInterval {
+		level = slog.LevelError
+	}
+	if f.text != err.Error() || f.level != level {
+		f.logger.Log(context.Background(), level, "cannot renew the node certificate, retrying", "until", expiry, "err", err)
+	}
+	f.text, f.level = err.Error(), level
 }
 
 // assumedTime returns the node's time, or a time after the expiry of a certificate that is outdated.

@@ -142,3 +142,18 @@ func TestExpiredCertificateTriesTheJoinPortFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedRenewalIsAnErrorOnlyIfItLasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		identity, log := newTestCA(t).identity(nodeID, pki.RoleClient), new(logBuffer)
+		<-time.After(2 * pki.LeafLifetime)
+		go KeepCertificate(t.Context(), Renewal{Identity: identity, Logger: slog.New(slog.NewTextHandler(log, nil)),
+			Ask: func(context.Context, []byte) ([]byte, error) { return nil, errors.New("connection refused") }})
+		for wantErrors, wait := range []time.Duration{renewalInterval / 2, time.Hour} {
+			<-time.After(wait)
+			if text := log.String(); strings.Count(text, "level=WARN") != 1 || strings.Count(text, "level=ERROR") != wantErrors {
+				t.Errorf("after %v, want one warning and %d errors:\n%s", wait, wantErrors, text)
+			}
+		}
+	})
+}
