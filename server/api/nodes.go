@@ -158,7 +158,17 @@ func (c *Client) ApplyNodeMeta(ctx context.Context, id cluster.ID, change map[st
 }
 
 // SelfRegisterRequest registers a node, at its start and whenever its description changes.
-type SelfRegisterRequest struct{ Node *cluster.Node }
+type SelfRegisterRequest struct {
+	Node  *cluster.Node
+	Order RequestOrder `json:",omitzero"`
+}
+
+// RequestOrder numbers the requests in which a node describes its state. The leader refuses one that
+// arrives after a newer one. Older servers ignore it.
+type RequestOrder struct {
+	Process string // random, and new at each start of the agent
+	Number  uint64
+}
 
 // SelfRegisterResponse has the node's status on the servers.
 type SelfRegisterResponse struct{ Status string }
@@ -177,7 +187,10 @@ type SelfAllocsResponse struct {
 }
 
 // SelfReportRequest has a node's allocation updates.
-type SelfReportRequest struct{ Allocs []cluster.AllocUpdate }
+type SelfReportRequest struct {
+	Allocs []cluster.AllocUpdate
+	Order  RequestOrder `json:",omitzero"`
+}
 
 // RegisterSelf registers the calling node.
 func (c *Client) RegisterSelf(ctx context.Context, node *cluster.Node) (*SelfRegisterResponse, error) {

@@ -105,6 +105,7 @@ type apiHandler struct {
 	assignmentPacer *throttle.Pacer
 	reportPacer     *throttle.Pacer
 	nodeWork        workSlots
+	nodeOrders      nodeOrders
 	routes          routeTable
 	httpMetrics     httpMetrics
 	denialLog       ratelimit.LogLimiter // limits warnings about denied node requests

@@ -241,7 +241,8 @@ func (h *apiHandler) registerSelf(r *request) (writeResult, error) {
 	if req.Node == nil || req.Node.ID != r.caller.Node {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "register node %s: the body describes a different node", r.caller.Node)
 	}
-	if err := h.Keeper.Register(r.Context(), req.Node); err != nil {
+	register := func() error { return h.Keeper.Register(r.Context(), req.Node) }
+	if err := h.nodeOrders.write(orderKey{r.caller.Node, r.route.Path}, req.Order, register); err != nil {
 		return writeResult{}, err
 	}
 	return h.nodeStatusResult(r), nil
@@ -305,7 +306,8 @@ func (h *apiHandler) reportAllocs(r *request) (writeResult, error) {
 	if err != nil {
 		return writeResult{}, err
 	}
-	err = h.Keeper.Report(r.Context(), r.caller.Node, req.Allocs)
+	report := func() error { return h.Keeper.Report(r.Context(), r.caller.Node, req.Allocs) }
+	err = h.nodeOrders.write(orderKey{r.caller.Node, r.route.Path}, req.Order, report)
 	if err == nil {
 		h.reportPacer.Wait(r.Context())
 	}

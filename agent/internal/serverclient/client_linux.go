@@ -4,6 +4,7 @@ package serverclient
 
 import (
 	"context"
+	"crypto/rand"
 	"io"
 	"net/url"
 	"slices"
@@ -39,6 +40,9 @@ type Client struct {
 	servers        func() []cluster.ID // includes this node if it is a server
 	newBeater      func(cluster.ID) *link.HeartbeatClient
 
+	process  string // see api.RequestOrder
+	requests atomic.Uint64
+
 	inFlight   sync.WaitGroup // heartbeats being sent
 	ineligible atomic.Bool    // as in the latest response about allocations
 	muted      atomic.Bool    // another host has this node's ID: report nothing
@@ -72,7 +76,7 @@ const (
 
 // New returns a client, which must be closed.
 func New(c Config) *Client {
-	return &Client{client: c.API, self: c.Self, localHeartbeat: c.LocalHeartbeat, servers: c.Servers, newBeater: c.Beater}
+	return &Client{client: c.API, self: c.Self, localHeartbeat: c.LocalHeartbeat, servers: c.Servers, newBeater: c.Beater, process: rand.Text()}
 }
 
 // API returns [Config.API].
@@ -108,8 +112,12 @@ func (c *Client) Eligibility() string {
 
 // Register registers the node with the servers.
 func (c *Client) Register(ctx context.Context, node *cluster.Node) error {
-	_, err := c.client.RegisterSelf(ctx, node)
+	_, err := c.client.Put(ctx, api.SelfRegister.URL(node.ID.String()), api.Query{}, api.SelfRegisterRequest{Node: node, Order: c.nextOrder()}, nil)
 	return err
+}
+
+func (c *Client) nextOrder() api.RequestOrder {
+	return api.RequestOrder{Process: c.process, Number: c.requests.Add(1)}
 }
 
 // Allocations runs a blocking query for the allocations assigned to the node.
@@ -166,7 +174,8 @@ func (c *Client) Report(ctx context.Context, node cluster.ID, updates []cluster.
 	if c.muted.Load() {
 		return cluster.Errorf(cluster.CodeUnavailable, "report allocations: another host has this node's ID and runs them")
 	}
-	return c.client.Report(ctx, node, updates)
+	_, err := c.client.Put(ctx, api.SelfReport.URL(node.String()), api.Query{}, api.SelfReportRequest{Allocs: updates, Order: c.nextOrder()}, nil)
+	return err
 }
 
 // heartbeatResult is one server's response to a heartbeat.
