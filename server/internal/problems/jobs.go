@@ -28,6 +28,7 @@ func (f *finder) findJobProblems() {
 		switch {
 		case job.Stop || job.ParentID != "": // a parent stands for its launches
 		case buildjob.IsBuild(job): // the user who started it sees its failure
+		case job.Meta[cluster.MetaComposeOneOff] != "" && job.Status == cluster.JobStatusDead: // likewise, and it is kept until `down`
 		case syncjob.UsesDriver(job): // its project has the problem
 		case job.IsTemplate():
 			f.findLaunchProblems(job)

@@ -279,6 +279,20 @@ func TestHostFaults(t *testing.T) {
 	}
 }
 
+func TestFailedComposeRunIsNotAProblem(t *testing.T) {
+	for _, oneOff := range []bool{false, true} {
+		c, job := newTestCluster(t), newJob("migrate", cluster.JobTypeBatch, 1)
+		if oneOff {
+			job.Meta = map[string]string{cluster.MetaComposeOneOff: "true"}
+		}
+		c.report(c.run(job, nodeA)[0], cluster.ClientFailed)
+		c.Now = c.Now.Add(time.Hour)
+		if got := describe(Find(c.Input)); (len(got) == 0) != oneOff {
+			t.Errorf("one-off %v: problems = %q", oneOff, got)
+		}
+	}
+}
+
 func TestFailedDeployment(t *testing.T) {
 	c := newTestCluster(t)
 	alloc := c.run(newJob("web", cluster.JobTypeService, 1), nodeA)[0]
