@@ -321,7 +321,16 @@ func (s *step) jumpClocks(hosts []*host) error {
 	}
 	// No server can tell that the earlier time is the right one, so the operator has to.
 	s.journal.note("delete clock.json on %s", names(s.servers()))
-	return onAll(s.servers(), func(h *host) error { return os.RemoveAll(filepath.Join(h.Data(), "clock.json")) })
+	return onAll(s.servers(), func(h *host) error {
+		path := filepath.Join(h.Data(), "clock.json")
+		if err := os.RemoveAll(path); err != nil {
+			return err
+		}
+		return s.await("a new clock.json on "+h.Name, func(context.Context) error {
+			_, err := os.Stat(path)
+			return err
+		})
+	})
 }
 
 // checkExpiredToken tries the token on each host whose clock can be behind. Servers need a minute to

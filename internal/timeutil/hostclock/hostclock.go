@@ -158,7 +158,8 @@ func (c *Clock) Run(ctx context.Context) {
 	var savedAt time.Time
 	exists := false
 	for running := true; ; running = timeutil.Sleep(ctx, checkInterval) {
-		if c.IsBehind() && exists && isMissing(c.config.Path) {
+		deleted := exists && isMissing(c.config.Path)
+		if deleted && c.IsBehind() {
 			c.Reset()
 		}
 		r, _ := c.read()
@@ -168,7 +169,7 @@ func (c *Clock) Run(ctx context.Context) {
 		} else if changed {
 			c.config.Logger.Info("the host's clock is trusted again")
 		}
-		if changed || !running || savedAt.IsZero() || r.Mark.Sub(saved.Mark).Abs() >= saveInterval || time.Since(savedAt) >= saveInterval {
+		if changed || deleted || !running || savedAt.IsZero() || r.Mark.Sub(saved.Mark).Abs() >= saveInterval || time.Since(savedAt) >= saveInterval {
 			if err := atomicfile.WriteJSON(c.config.Path, r, atomicfile.SyncFile); err != nil {
 				c.config.Logger.Debug("cannot save the last known time", "path", c.config.Path, "err", err)
 			}

@@ -178,3 +178,16 @@ func TestDamagedFileIsReplaced(t *testing.T) {
 		h.expectBehind(true, "with the new file")
 	})
 }
+
+func TestDeletedMarkOfATrustedClockIsSavedAgain(t *testing.T) {
+	withHost(t, func(h *host) {
+		if err := os.Remove(h.path); err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(2 * checkInterval)
+		h.powerOff()
+		if h.boot(-20 * year); !h.IsBehind() {
+			t.Error("the clock is trusted after a boot in the past")
+		}
+	})
+}
