@@ -38,7 +38,8 @@ func (di *DiagnosisInput) allocSlots() map[string][]*allocSlot {
 		}
 		wanted := !a.ServerTerminal()
 		left := !wanted && (a.ClientStatus == ClientLost || a.ClientStatus == ClientFailed) && a.Details().NextAllocation.IsZero() // and not replaced
-		if !wanted && (!left || di.Job.IsSystem()) {
+		neverHadSlot := a.ClientStatus == ClientLost && a.Role.Beside()
+		if !wanted && (!left || neverHadSlot || di.Job.IsSystem()) {
 			continue
 		}
 		var w *allocSlot

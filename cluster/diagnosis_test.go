@@ -21,7 +21,7 @@ import (
 //	node NAME [STATUS|closed|draining]
 //	alloc NAME NODE STATUS key…  an allocation such as web[0]: healthy, unhealthy, passing, stop,
 //	                             canary, version=N, purged (of an earlier job with that name),
-//	                             ago=TIME, replaces=NODE, deployed, again=TIME, evicted[=JOB]
+//	                             ago=TIME, replaces=NODE, deployed, again=TIME, evicted[=JOB], surge
 //	task KEY=VALUE…              the last allocation's task: running, pending, dead, failed,
 //	                             restarts=N, starting, unready
 //	event TYPE AGO [MESSAGE]     of that task; Terminated takes exit=N or oom, others oom MESSAGE
@@ -279,6 +279,8 @@ func (s *diagnosisScenario) addAlloc(parts []string) {
 			a.DesiredStatus = DesiredStop
 		case "canary":
 			a.Role = RoleCanary
+		case "surge":
+			a.Role = RoleSurge
 		case "deployed":
 			a.DeploymentID = s.Deployments[0].ID
 		case "version":
