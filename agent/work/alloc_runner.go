@@ -67,6 +67,7 @@ type allocRunner struct {
 	force            forceState
 	healthAt         int64
 	clockReadAt      time.Time // see followClock
+	clockShowed      int64     // the wall clock at that moment
 	reported         cluster.AllocUpdate
 	checkCancels     map[string]context.CancelFunc
 	probeCancels     map[string]context.CancelFunc
@@ -102,6 +103,7 @@ func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 		done:             make(chan struct{}),
 		rec:              r,
 		clockReadAt:      time.Now(),
+		clockShowed:      now(),
 		ops:              make([]pendingOp, len(r.Tasks)),
 		failures:         make([]int, len(r.Tasks)),
 		cancelStart:      make([]context.CancelFunc, len(r.Tasks)),
@@ -157,7 +159,7 @@ func (r *allocRunner) run(ctx context.Context) {
 		}
 		var timerC <-chan time.Time
 		if until > 0 {
-			timer.Reset(max(time.Duration(until-now()), 0))
+			timer.Reset(max(time.Duration(until-r.now()), 0))
 			timerC = timer.C
 		}
 		select {
@@ -178,15 +180,25 @@ func (r *allocRunner) run(ctx context.Context) {
 // followClock adjusts the record if the host's clock was set since the last call.
 func (r *allocRunner) followClock() {
 	at := time.Now()
-	step := timeutil.ClockStep(r.clockReadAt, at)
-	r.clockReadAt = at
-	if step != 0 {
-		if r.restoredAt != 0 {
-			r.restoredAt = at.UnixNano()
-		}
-		r.setRecord(r.rec.withClockStep(step, at.UnixNano()), persistWrite)
+	wall := at.UnixNano()
+	step := time.Duration(wall-r.clockShowed) - at.Sub(r.clockReadAt)
+	r.clockReadAt, r.clockShowed = at, wall
+	if step.Abs() < time.Minute {
+		return
 	}
+	if r.restoredAt != 0 {
+		r.restoredAt = wall
+	}
+	for i := range r.ops {
+		r.ops[i].RetryAt, r.ops[i].WatchAt = min(r.ops[i].RetryAt, wall), min(r.ops[i].WatchAt, wall)
+	}
+	r.saveAt, r.force.retryAt = min(r.saveAt, wall), min(r.force.retryAt, wall)
+	r.setRecord(r.rec.withClockStep(step, wall), persistWrite)
 }
+
+// now returns the time for the record's deadlines. It ignores a step of the clock until followClock has
+// seen it, because that would shift a deadline that already includes the step. Only the loop may call it.
+func (r *allocRunner) now() int64 { return r.clockShowed + int64(time.Since(r.clockReadAt)) }
 
 // wakeUp makes the loop advance. It does not block.
 func (r *allocRunner) wakeUp() {
@@ -225,14 +237,14 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 		if r.saveErr != nil && r.saving == nil && r.saveAt <= now() {
 			r.save(persistSync)
 		}
-		timed, nextChange := r.rec.applyTimeLimits(now(), r.node.config.Clock.IsBehind())
+		timed, nextChange := r.rec.applyTimeLimits(r.now(), r.node.config.Clock.IsBehind())
 		r.setRecord(timed, persistWrite)
 		r.syncNetwork(ctx)
 		r.syncChecks(ctx)
 		r.syncProbes(ctx)
 		r.syncHooks()
 		r.syncTemplateWatchers(ctx)
-		state := allocState{allocRecord: r.rec, Ops: r.ops, Now: now(), Unsaved: r.isUnsaved(), MaxKill: r.node.config.MaxKillTimeout,
+		state := allocState{allocRecord: r.rec, Ops: r.ops, Now: r.now(), Unsaved: r.isUnsaved(), MaxKill: r.node.config.MaxKillTimeout,
 			MaxGrace: r.node.config.MaxGracePeriod, NetworkOwners: r.node.networkOwners(r.rec)}
 		r.syncStopPolicies(ctx, state)
 		s := nextStep(r.desiredState(), state)
@@ -273,7 +285,7 @@ func (r *allocRunner) desiredState() desiredState {
 }
 
 func (r *allocRunner) stepInput() stepInput {
-	return stepInput{desiredState: r.desiredState(), Now: now(), Jitter: rand.Float64(),
+	return stepInput{desiredState: r.desiredState(), Now: r.now(), Jitter: rand.Float64(),
 		MaxKill: r.node.config.MaxKillTimeout, MaxGrace: r.node.config.MaxGracePeriod}
 }
 
@@ -478,7 +490,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 		}
 		if err == nil {
 			r.rendered[rec.Tasks[i].Name] = ready.rendered
-			r.setRecord(r.rec.withStarted(i, now()).withJoinersRestarted(r.node.networkOwners(r.rec), i, now()), persistSync)
+			r.setRecord(r.rec.withStarted(i, r.now()).withJoinersRestarted(r.node.networkOwners(r.rec), i, r.now()), persistSync)
 			r.node.notifyTaskStarted()
 			return
 		}
@@ -534,9 +546,9 @@ func (r *allocRunner) waitTask(ctx context.Context, i int) {
 func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration) {
 	d, id := r.driver(r.rec.spec(i)), taskID(r.id, r.rec.Tasks[i].Name, r.rec.Tasks[i].Attempt)
 	signal, log := r.rec.spec(i).KillSignal, r.log.With("task", r.rec.Tasks[i].Name)
-	r.setRecord(r.rec.withGraceBegun(i, timeout, now()), persistWrite)
+	r.setRecord(r.rec.withGraceBegun(i, timeout, r.now()), persistWrite)
 	shutdown := r.rec.Tasks[i].Shutdown
-	left, name, preStop := timeout, "", r.preStopFunc(ctx, i, shutdown.hookTime(timeout, now()))
+	left, name, preStop := timeout, "", r.preStopFunc(ctx, i, shutdown.hookTime(timeout, r.now()))
 	r.runTaskOp(ctx, i, func() {
 		if preStop(); ctx.Err() != nil { // the next agent runs the hooks again
 			return
@@ -564,7 +576,7 @@ func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration
 			left = timeout
 		}
 	}, func() {
-		r.setRecord(r.rec.withStopSignal(i, name, left, now()), persistWrite)
+		r.setRecord(r.rec.withStopSignal(i, name, left, r.now()), persistWrite)
 	})
 }
 

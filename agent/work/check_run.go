@@ -89,7 +89,7 @@ func (r *allocRunner) runAndRecord(ctx context.Context, c allocCheck, runner che
 			r.editForCheck(ctx, func(rec allocRecord) allocRecord {
 				tasks, _ := rec.tasksOfCheck(c)
 				for _, i := range tasks {
-					rec = rec.withCheckRestart(i, checks.FailureMessage(report.Latest), now())
+					rec = rec.withCheckRestart(i, checks.FailureMessage(report.Latest), r.now())
 				}
 				return rec
 			})

@@ -104,7 +104,7 @@ func (n *Node) evictOne(ctx context.Context, path string, s diskSpace, isolated 
 				killed = append(killed, t.Name)
 			}
 		}
-		r.setRecord(r.rec.withEviction(cause, now()), persistWrite)
+		r.setRecord(r.rec.withEviction(cause, r.now()), persistWrite)
 		return nil
 	})
 	runs := func(t taskRecord) bool { return t.Stage == stageRunning && slices.Contains(killed, t.Name) }

@@ -63,7 +63,7 @@ func (r *allocRunner) runChangeScripts(ctx context.Context, rec allocRecord, i i
 		r.log.Warn("template change_script failed", "task", rec.Tasks[i].Name, "err", err)
 		r.post(ctx, func() {
 			if script.FailOnError {
-				r.setRecord(r.rec.withFailure(i, text, now()), persistWrite)
+				r.setRecord(r.rec.withFailure(i, text, r.now()), persistWrite)
 				return
 			}
 			r.setRecord(r.rec.withEvent(i, cluster.EventHookMessage, text, now()), persistNone)

@@ -138,7 +138,7 @@ func (n *Node) addToFence(ctx context.Context, sent time.Duration, allocs map[cl
 		n.mu.Lock()
 		live := n.runCtx
 		n.mu.Unlock()
-		n.group.Go(func() { r.post(live, func() { r.setRecord(r.rec.withFenced(now()), persistSync) }) })
+		n.group.Go(func() { r.post(live, func() { r.setRecord(r.rec.withFenced(r.now()), persistSync) }) })
 	}
 	n.removeFromFence(ctx, unknown)
 	return expired, nil

@@ -197,7 +197,7 @@ func (r *allocRunner) syncForcedStop(ctx context.Context) int64 {
 		f.unhealthySince = sinceWhen(self.DiskFailure != nil && r.isUnhealthy(), f.unhealthySince)
 		in := forceInput{Node: self, Registered: r.node.failureRegistered.Load(), StoppingSince: f.stoppingSince,
 			UnhealthySince: f.unhealthySince, VolumeFenced: r.volumeFenced.Load(), MaxKill: r.node.config.MaxKillTimeout,
-			MaxGrace: r.node.config.MaxGracePeriod, Now: now()}
+			MaxGrace: r.node.config.MaxGracePeriod, Now: r.now()}
 		stop, at := r.rec.decideForcedStop(in)
 		if at == 0 || at > in.Now {
 			return at

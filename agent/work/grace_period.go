@@ -74,6 +74,6 @@ func (r *allocRunner) limitGrace() int64 {
 	if !r.rec.Fenced && r.rec.Forced == nil && (r.exitBy == 0 || r.exitBy > now()) {
 		return r.exitBy
 	}
-	r.setRecord(r.rec.withGraceCut(now()), persistWrite)
+	r.setRecord(r.rec.withGraceCut(r.now()), persistWrite)
 	return 0
 }

@@ -181,9 +181,9 @@ func (r *allocRunner) restartTasks(id, only string, all, skipDelay bool) error {
 		switch {
 		case only != "" && rec.Tasks[i].Name != only:
 		case skipDelay && rec.Tasks[i].isServing():
-			rec = rec.withShutdown(i, reasonRestart, now(), now())
+			rec = rec.withShutdown(i, reasonRestart, r.now(), r.now())
 		default:
-			rec = rec.withUserRestart(i, all, now())
+			rec = rec.withUserRestart(i, all, r.now())
 		}
 	}
 	if sameRecord(rec, r.rec) {

@@ -52,7 +52,7 @@ func (r *allocRunner) runProbe(ctx context.Context, rec *allocRecord, p taskProb
 		if s.StatusCode != 0 { // the body may be long or secret
 			output = fmt.Sprintf("status code %d", s.StatusCode)
 		}
-		return rec.withProbeStatus(p, s.Status, output, now())
+		return rec.withProbeStatus(p, s.Status, output, r.now())
 	})
 }
 

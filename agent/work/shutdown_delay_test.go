@@ -2,12 +2,15 @@ package work
 
 import (
 	"net/http/httptest"
+	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/hostclock"
 )
 
 // withLongDelays gives a job a shutdown delay of hours, and makes its second task a poststop task.
@@ -79,4 +82,30 @@ func TestRestartSkipsShutdownDelayOnRequest(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestClockStepAtTheStartOfAShutdownDelayDoesNotExtendIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var stepOnStop atomic.Pointer[allocRunner]
+		// The runner's loop reads this clock after it has looked for a step, and before it sets a deadline.
+		clock := hostclock.Open(hostclock.Config{Path: filepath.Join(t.TempDir(), "clock.json"), Wall: func() time.Time {
+			if r := stepOnStop.Load(); r != nil && r.record().Alloc.ServerTerminal() {
+				stepOnStop.Store(nil)
+				r.clockShowed -= int64(11 * time.Hour)
+			}
+			return time.Now()
+		}})
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) { c.Clock = clock })
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].ShutdownDelay = time.Minute }, "web"), nil)
+		sleep(time.Second)
+		stepOnStop.Store(n.node.runner(a.ID))
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		for want, wait := range []time.Duration{59 * time.Second, 2 * time.Second} {
+			if sleep(wait); len(w.sentSignals()) != want || stepOnStop.Load() != nil {
+				t.Fatalf("signals: %v, want %d after a step of the clock", w.sentSignals(), want)
+			}
+		}
+	})
 }

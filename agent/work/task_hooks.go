@@ -32,7 +32,7 @@ func (r *allocRunner) runPostStart(ctx context.Context, i int) {
 	var err error
 	r.runAsync(ctx, func() { err = r.runHooks(hooksCtx, &rec, i, given, "post_start", rec.spec(i).PostStart) }, func() {
 		if r.rec.Tasks[i].Attempt == rec.Tasks[i].Attempt {
-			r.setRecord(r.rec.withPostStartResult(i, err, now()), persistWrite)
+			r.setRecord(r.rec.withPostStartResult(i, err, r.now()), persistWrite)
 		}
 	})
 }
@@ -53,7 +53,7 @@ func (r *allocRunner) hooksContext(ctx context.Context, i int) context.Context {
 // syncHooks ends the hooks of the tasks that have exited, or are due to be killed.
 func (r *allocRunner) syncHooks() {
 	for i, cancel := range r.cancelHooks {
-		if t := &r.rec.Tasks[i]; cancel != nil && (t.Stage != stageRunning || t.Shutdown.KillAt != 0 && t.Shutdown.KillAt <= now()) {
+		if t := &r.rec.Tasks[i]; cancel != nil && (t.Stage != stageRunning || t.Shutdown.KillAt != 0 && t.Shutdown.KillAt <= r.now()) {
 			cancel()
 			r.cancelHooks[i] = nil
 		}

@@ -124,7 +124,7 @@ func (r *allocRunner) syncTemplateWatchers(ctx context.Context) {
 			// watchTemplates has closed its subscription by now, so the restart uses the cached
 			// results and not later updates.
 			if cause := r.watchTemplates(watchCtx, rec, i, given); cause != "" {
-				r.post(watchCtx, func() { r.setRecord(r.rec.withRestart(i, cause, now()), persistWrite) })
+				r.post(watchCtx, func() { r.setRecord(r.rec.withRestart(i, cause, r.now()), persistWrite) })
 			}
 		})
 	}

@@ -137,7 +137,7 @@ func (n *Node) passAnonymousVolumesOn(ctx context.Context, finished *allocRunner
 		if r := n.runner(v.AllocID); r != nil {
 			r.post(ctx, func() {
 				i := slices.IndexFunc(r.rec.Tasks, func(t taskRecord) bool { return t.Name == v.Task })
-				r.setRecord(r.rec.withRestart(i, "The previous allocation has left data in "+v.Path, now()), persistWrite)
+				r.setRecord(r.rec.withRestart(i, "The previous allocation has left data in "+v.Path, r.now()), persistWrite)
 			})
 		}
 	}
