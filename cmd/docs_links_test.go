@@ -127,6 +127,7 @@ func TestSearchTerms(t *testing.T) {
 		"getting-started/install.md":        {"uninstall"},
 		"guides/access-control.md":          {"acl", "audit log"},
 		"guides/autoscaling.md":             {"autoscaling", "scale to zero"},
+		"guides/backups.md":                 {"restore", "retention"},
 		"guides/deployments.md":             {"rollback", "rolling update", "canary"},
 		"guides/health-checks.md":           {"health check"},
 		"guides/ingress.md":                 {"load balancer", "reverse proxy", "virtual ip"},
