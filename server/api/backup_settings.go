@@ -73,6 +73,8 @@ type Destination struct {
 type DestinationResult struct {
 	Node  string
 	Error string `json:",omitempty"`
+	// Warning is a risk for the backups that the node writes, although the test has passed.
+	Warning string `json:",omitempty"`
 }
 
 // BackupSettings are the cluster-wide policies. Each is nil if it is not set.

@@ -1,4 +1,5 @@
-// Package backupcmd implements `cluster backup`.
+// This file implements `cluster backup destination`.
+
 package backupcmd
 
 import (
@@ -14,24 +15,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
-
-// Command returns `cluster backup`.
-func Command(app *cli.App) *cli.Command {
-	return cli.ParentCommand("backup", "schedule backups of volumes and of the cluster state",
-		cli.ParentCommand("destination", "manage the buckets and directories that store backups",
-			destinationAdd(app), destinationList(app), destinationTest(app), destinationRemove(app)),
-		cli.ParentCommand("policy", "manage backup schedules and retention", policySet(app), policyList(app), policyRemove(app)))
-}
-
-// refuseEmptyName runs a command unless its first argument is an empty string.
-func refuseEmptyName(run func(*cli.Context, *api.Client) error) func(*cli.Context, *api.Client) error {
-	return func(c *cli.Context, client *api.Client) error {
-		if c.NArg() > 0 && c.Args().First() == "" { // the request would match no route, as on an old server
-			return errors.New("read arguments: the name is empty")
-		}
-		return run(c, client)
-	}
-}
 
 func destinationAdd(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
@@ -65,12 +48,22 @@ func destinationAdd(app *cli.App) *cli.Command {
 					c.Out.Warn("backups will fail on node %s: %s", result.Node, termfmt.OneLine(result.Error))
 				}
 			}
-			if c.Out.Line("Tested and stored backup destination %q", name); !c.Bool("replace") {
+			printWarnings(c, results)
+			c.Out.Line("Tested and stored backup destination %q", name)
+			if !c.Bool("replace") {
 				c.Out.Line("Back up all volumes to it daily with `cluster backup policy set -destination %s`", name)
 			}
 			return nil
 		}),
 	})
+}
+
+func printWarnings(c *cli.Context, results []api.DestinationResult) {
+	for _, result := range results {
+		if result.Warning != "" {
+			c.Out.Warn("node %s: %s", result.Node, termfmt.OneLine(result.Warning))
+		}
+	}
 }
 
 // readDestination returns the destination that the command line describes.
@@ -163,6 +156,7 @@ func destinationTest(app *cli.App) *cli.Command {
 				return cmp.Or(c.PrintStructured(results), err)
 			}
 			c.Out.Table(rows)
+			printWarnings(c, results)
 			return err
 		}),
 	})
