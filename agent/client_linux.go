@@ -91,6 +91,7 @@ func (a *agent) openClient() error {
 		ReservedPorts:  reserved.ReservedPorts,
 		MinDynamicPort: c.Client.MinDynamicPort, MaxDynamicPort: c.Client.MaxDynamicPort,
 		Attributes: a.attributes(),
+		ClusterID:  a.identity.Cluster(),
 		Drivers:    a.drivers, OtherNames: a.driverAliases, Control: a.serverClient, Movers: a.serverClient.Volumes(), Fence: fenceOf(a.supervisor), StopTasks: c.Dev, MaxKillTimeout: c.Client.MaxKillTimeout,
 		GCInterval: c.Client.GCInterval, GCMaxAllocs: c.Client.GCMaxAllocs, GCDiskUsage: c.Client.GCDiskUsage, Logger: a.logger,
 		MaxGracePeriod:  c.Client.MaxGracePeriod,

@@ -53,7 +53,7 @@ func (m *Manager) NewLiveBackup(to io.Writer, v cluster.Volume) (*LiveBackup, er
 	}
 	out := &tailBuffer{to: to}
 	b := &LiveBackup{
-		root: root, info: Info{Capabilities: v.RequestedCapabilities, Namespace: v.Namespace},
+		root: root, info: InfoOf(v, cluster.ID{}),
 		out: out, w: newStreamWriter(out), written: map[string]treecopy.Stamp{}, now: time.Now(),
 		spoolLimit: func() int64 { return max(0, freeBytes(m.scratchDir)/2) }, // the other half stays free for tasks
 	}
@@ -62,6 +62,9 @@ func (m *Manager) NewLiveBackup(to io.Writer, v cluster.Volume) (*LiveBackup, er
 	}
 	return b, nil
 }
+
+// RecordCluster names the cluster in the backup's header. It must be called before the first step.
+func (b *LiveBackup) RecordCluster(id cluster.ID) { b.info.Cluster = id }
 
 // Close releases the temporary file.
 func (b *LiveBackup) Close() {

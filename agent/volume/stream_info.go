@@ -19,6 +19,9 @@ const paxAccessModes = "CLUSTER.access"
 // paxNamespace is the PAX key of the volume's namespace.
 const paxNamespace = "CLUSTER.namespace"
 
+// paxCluster is the PAX key of the ID of the cluster that made the backup.
+const paxCluster = "CLUSTER.id"
+
 // paxRepeats marks a backup in which an entry can replace an earlier one of the same name.
 const paxRepeats = "CLUSTER.repeats"
 
@@ -29,7 +32,13 @@ const InfoSize = 2 * blockSize
 type Info struct {
 	Size         int64 // disk usage in bytes, which approximates the size of the backup
 	Capabilities []cluster.VolumeCapability
-	Namespace    string // "" if the backup does not record it
+	Namespace    string     // "" if the backup does not record it
+	Cluster      cluster.ID // zero if the backup does not record it
+}
+
+// InfoOf returns what a backup records of a volume in the given cluster, except for its size.
+func InfoOf(v cluster.Volume, in cluster.ID) Info {
+	return Info{Capabilities: v.RequestedCapabilities, Namespace: v.Namespace, Cluster: in}
 }
 
 // records returns the PAX records of a backup's first header.
@@ -45,6 +54,9 @@ func (i Info) records() map[string]string {
 	if i.Namespace != "" {
 		records[paxNamespace] = i.Namespace
 	}
+	if !i.Cluster.IsZero() {
+		records[paxCluster] = i.Cluster.String()
+	}
 	return records
 }
 
@@ -57,6 +69,7 @@ func ParseInfo(start []byte) (i Info) {
 	}
 	i.Size, _ = strconv.ParseInt(h.PAXRecords[paxTotalSize], 10, 64) // 0 if it is missing
 	i.Namespace = h.PAXRecords[paxNamespace]
+	i.Cluster, _ = cluster.ParseID(h.PAXRecords[paxCluster]) // zero if it is missing
 	for mode := range strings.FieldsSeq(h.PAXRecords[paxAccessModes]) {
 		i.Capabilities = append(i.Capabilities, cluster.VolumeCapability{AttachmentMode: "file-system", AccessMode: mode})
 	}

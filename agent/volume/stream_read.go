@@ -131,15 +131,21 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 
 // skippedWarning returns the warning about device files that were not restored, or "".
 func skippedWarning(names []string) string {
-	const maxNames = 10
 	if len(names) == 0 {
 		return ""
 	}
+	return "device files are specific to a host, and were not restored: " + quoteNames(names) +
+		": if a task needs them, extract them from the backup with tar"
+}
+
+// quoteNames returns the first few names, and the number of the others.
+func quoteNames(names []string) string {
+	const maxNames = 10
 	list := fmt.Sprintf("%.200q", names[:min(len(names), maxNames)])
 	if list = list[1 : len(list)-1]; len(names) > maxNames {
 		list += fmt.Sprintf(" and %d more", len(names)-maxNames)
 	}
-	return "device files are specific to a host, and were not restored: " + list + ": if a task needs them, extract them from the backup with tar"
+	return list
 }
 
 // readAll calls each for every entry of a backup stream, and verifies the checksum.

@@ -58,13 +58,19 @@ func Write(ctx context.Context, to io.Writer, dir string) (Sum, error) {
 
 // WriteBackup is like Write, and also records the access modes of the volume; see [Info].
 func WriteBackup(ctx context.Context, to io.Writer, dir string, v cluster.Volume) (Sum, error) {
+	return WriteWithInfo(ctx, to, dir, InfoOf(v, cluster.ID{}))
+}
+
+// WriteWithInfo is like Write, and records info with the size of dir.
+func WriteWithInfo(ctx context.Context, to io.Writer, dir string, info Info) (Sum, error) {
 	root, err := fstree.OpenRoot(dir)
 	if err != nil {
 		return Sum{}, fmt.Errorf("read volume: %w", err)
 	}
 	defer root.Close()
 	w := newStreamWriter(to)
-	if err := w.writeMagic(Info{Size: diskUsage(dir), Capabilities: v.RequestedCapabilities, Namespace: v.Namespace}); err != nil {
+	info.Size = diskUsage(dir)
+	if err := w.writeMagic(info); err != nil {
 		return Sum{}, err
 	}
 	err = treecopy.Walk(root, ".", func(name string, err error) error {

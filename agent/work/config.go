@@ -85,6 +85,7 @@ type Config struct {
 	AllocDir string
 
 	NodeID     cluster.ID // zero: the ID stored in Dir, generated at the first start
+	ClusterID  cluster.ID // recorded in backups of volumes; may be zero
 	Name       string     // "": the hostname
 	Datacenter string     // "": dc1
 	NodePool   string     // "": default

@@ -143,7 +143,7 @@ func Open(config Config) (*Node, error) {
 	n.disks = diskhealth.New()
 	n.volumes = nodevolumes.New(nodevolumes.Config{
 		Host: volumeHost{n}, Store: volumes, Migrator: config.Movers, Replicas: config.Replicas, Shares: config.Shares,
-		Drivers: config.Drivers, StateDir: config.Dir, Logger: n.log,
+		Drivers: config.Drivers, StateDir: config.Dir, Logger: n.log, ClusterID: config.ClusterID,
 	})
 	if n.bootID == "" {
 		n.bootID = fingerprint.BootID()

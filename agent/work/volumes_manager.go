@@ -16,6 +16,9 @@ import (
 // restore.
 func (n *Node) Volumes() (all []cluster.Volume) { return n.volumes.List() }
 
+// ClusterID returns the cluster that this node's backups record.
+func (n *Node) ClusterID() cluster.ID { return n.config.ClusterID }
+
 // SaveVolume writes a point-in-time archive of the volume.
 func (n *Node) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
 	return n.BackUpVolume(ctx, v, to, 0)

@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/filetree"
 )
 
 // SelfBackups returns the calling node's [BackupAssignments].
@@ -19,10 +20,20 @@ var (
 	NodeArchiveVerify = Route{Method: "PUT", Path: "/v1/client/archive/verify", Needs: ActAsServer, Kind: OnNode, Global: true}
 	// NodeArchiveRead streams a backup in the format of VolumeDataWrite.
 	NodeArchiveRead = Route{Method: "PUT", Path: "/v1/client/archive/read", Needs: ActAsServer, Kind: OnNode, Global: true}
+
+	// Nodes up to 0.4.0 lack the following routes, and would ignore ByName and Path on the others.
+
+	// NodeArchiveFind is NodeArchiveList for a request with ByName.
+	NodeArchiveFind = Route{Method: "PUT", Path: "/v1/client/archive/find", Needs: ActAsServer, Kind: OnNode, Global: true}
+	// NodeArchiveFiles streams a JSON array of the files in Path, in the frames of package backupstream.
+	NodeArchiveFiles = Route{Method: "PUT", Path: "/v1/client/archive/files", Needs: ActAsServer, Kind: OnNode, Global: true}
+	// NodeArchiveExtract streams a tar archive of Path, in the same frames.
+	NodeArchiveExtract = Route{Method: "PUT", Path: "/v1/client/archive/extract", Needs: ActAsServer, Kind: OnNode, Global: true}
 )
 
 func backupNodeRoutes() []Route {
-	return []Route{SelfBackups, NodeArchiveTest, NodeArchiveList, NodeArchiveVerify, NodeArchiveRead}
+	return []Route{SelfBackups, NodeArchiveTest, NodeArchiveList, NodeArchiveVerify, NodeArchiveRead,
+		NodeArchiveFind, NodeArchiveFiles, NodeArchiveExtract}
 }
 
 // ArchiveRequest names a destination and, depending on the route, a volume and one of its backups.
@@ -32,6 +43,14 @@ type ArchiveRequest struct {
 	Epoch       uint64 `json:",omitempty"` // the cluster's current one
 	Backup      string `json:",omitempty"` // a file name
 	Identity    string `json:",omitempty"` // age private keys
+
+	Path    filetree.Name `json:",omitempty"` // in the backup; "" is the top directory
+	Cluster cluster.ID    `json:",omitzero"`  // this cluster
+	// ByName selects the backups of all volumes that had Volume's name and namespace, for deleted volumes of
+	// which the servers have no record.
+	ByName bool `json:",omitempty"`
+	// Operator also allows backups that do not record that this cluster made them.
+	Operator bool `json:",omitempty"`
 }
 
 // BackupAssignments has an entry for each volume that a node holds, by volume ID.

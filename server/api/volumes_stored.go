@@ -44,6 +44,10 @@ type StoredBackup struct {
 	Encrypted bool
 	// Location is set if the volume's node has not listed the backup. Only RecoverVolume restores it then.
 	Location string `json:",omitempty"`
+	// Volume is the short ID of the volume that it was made of. Nodes up to 0.4.0 do not set it.
+	Volume string `json:",omitempty"`
+	// Cluster is the cluster that made it. It is set only for a backup that was found by name, and records it.
+	Cluster cluster.ID `json:",omitzero"`
 }
 
 // VolumeOperation is a backup or restore that a node runs. It continues if the caller disconnects.

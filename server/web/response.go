@@ -73,7 +73,8 @@ func (w *responseWriter) extendDeadline() {
 // allowPauses lets an authorized caller pause for any time while it transfers a volume's content,
 // as a pipe from or to another program does. TCP still detects a caller that is gone.
 func (w *responseWriter) allowPauses(route api.Route) {
-	w.untimed.Store(route.Streams() || route == api.VolumeDataRead || route == api.VolumeFilesList || route == api.NodeArchiveRead)
+	w.untimed.Store(route.Streams() || route == api.VolumeDataRead || route == api.VolumeFilesList || route == api.NodeArchiveRead ||
+		route == api.NodeArchiveFiles || route == api.NodeArchiveExtract)
 }
 
 // deadline returns the deadline of the next read or write; zero means none.

@@ -12,10 +12,10 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/backupstream"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
 )
@@ -26,36 +26,43 @@ const verifyProgressInterval = 500 * time.Millisecond
 // RegisterArchives adds the routes that access a destination to mux. They need neither the volume nor
 // a working data directory. The caller is responsible for authorization.
 func RegisterArchives(mux *http.ServeMux, block config.VolumeBackup) {
-	type serveFunc func(context.Context, http.ResponseWriter, *archive.Archive, api.ArchiveRequest) error
-	for route, serve := range map[api.Route]serveFunc{api.NodeArchiveTest: serveTest, api.NodeArchiveList: serveHistory,
-		api.NodeArchiveVerify: serveVerify, api.NodeArchiveRead: serveContent} {
+	handle := func(route api.Route, serve func(context.Context, http.ResponseWriter, api.ArchiveRequest) error) {
 		mux.HandleFunc(route.Method+" "+route.Path, func(w http.ResponseWriter, r *http.Request) {
-			at, req, err := openRequested(r, block)
-			if err == nil {
-				defer at.Close()
-				err = serve(r.Context(), w, at, req)
-			}
-			if err != nil {
+			var req api.ArchiveRequest
+			if json.NewDecoder(io.LimitReader(r.Body, api.MaxBody)).Decode(&req) != nil { // the error may quote a secret
+				web.WriteError(w, cluster.Errorf(cluster.CodeInvalid, "read request: it is malformed or too large"))
+			} else if err := serve(r.Context(), w, req); err != nil {
 				web.WriteError(w, err)
 			}
 		})
 	}
+	handle(api.NodeArchiveTest, func(ctx context.Context, _ http.ResponseWriter, req api.ArchiveRequest) error {
+		return testDestination(ctx, req.Destination, block)
+	})
+	type readFunc func(context.Context, http.ResponseWriter, backupReader, api.ArchiveRequest) error
+	for route, serve := range map[api.Route]readFunc{
+		api.NodeArchiveList: serveHistory, api.NodeArchiveFind: serveHistory, api.NodeArchiveVerify: serveVerify,
+		api.NodeArchiveRead: serveContent, api.NodeArchiveFiles: serveFiles, api.NodeArchiveExtract: serveExtract,
+	} {
+		handle(route, func(ctx context.Context, w http.ResponseWriter, req api.ArchiveRequest) error {
+			at, err := openReader(req.Destination, block)
+			if err != nil {
+				return err
+			}
+			defer at.Close()
+			req.Path = cmp.Or(req.Path, ".")
+			return serve(ctx, w, at, req)
+		})
+	}
 }
 
-func openRequested(r *http.Request, block config.VolumeBackup) (at *archive.Archive, req api.ArchiveRequest, err error) {
-	if json.NewDecoder(io.LimitReader(r.Body, api.MaxBody)).Decode(&req) != nil { // the error may quote a secret
-		return nil, req, cluster.Errorf(cluster.CodeInvalid, "read request: it is malformed or too large")
+// testDestination checks each permission that backups and their retention need.
+func testDestination(ctx context.Context, d *api.DestinationConfig, block config.VolumeBackup) error {
+	at, err := openArchive(d, block)
+	if err != nil {
+		return err
 	}
-	if d := req.Destination; d == nil {
-		at, err = openBlock(block)
-	} else if err = archive.Recipients(d.Recipients).Check(); err == nil {
-		at, err = archive.Open(d.Location, d.Setting)
-	}
-	return at, req, err
-}
-
-// serveTest checks each permission that backups and their retention need.
-func serveTest(ctx context.Context, _ http.ResponseWriter, at *archive.Archive, _ api.ArchiveRequest) (err error) {
+	defer at.Close()
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	if _, err := at.Names(ctx); err != nil {
@@ -68,18 +75,36 @@ func serveTest(ctx context.Context, _ http.ResponseWriter, at *archive.Archive, 
 	return at.Remove(ctx, name)
 }
 
-func serveHistory(ctx context.Context, w http.ResponseWriter, at *archive.Archive, req api.ArchiveRequest) error {
+func serveHistory(ctx context.Context, w http.ResponseWriter, at backupReader, req api.ArchiveRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	history, err := listHistory(ctx, at, req.Volume, req.Epoch)
+	history, err := at.history(ctx, req)
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(w).Encode(describeBackups(history))
+	return json.NewEncoder(w).Encode(history)
 }
 
-func serveContent(ctx context.Context, w http.ResponseWriter, at *archive.Archive, req api.ArchiveRequest) error {
-	from, err := openBackup(ctx, at, req)
+func serveFiles(ctx context.Context, w http.ResponseWriter, at backupReader, req api.ArchiveRequest) error {
+	backupstream.Send(w, func(to io.Writer, progress func(int64)) (string, error) {
+		files, err := at.files(ctx, req, progress)
+		if err != nil {
+			return "", err
+		}
+		return "", json.NewEncoder(to).Encode(files)
+	})
+	return nil
+}
+
+func serveExtract(ctx context.Context, w http.ResponseWriter, at backupReader, req api.ArchiveRequest) error {
+	backupstream.Send(w, func(to io.Writer, progress func(int64)) (string, error) {
+		return at.extract(ctx, req, to, progress)
+	})
+	return nil
+}
+
+func serveContent(ctx context.Context, w http.ResponseWriter, at backupReader, req api.ArchiveRequest) error {
+	from, err := at.open(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -90,8 +115,8 @@ func serveContent(ctx context.Context, w http.ResponseWriter, at *archive.Archiv
 	return nil
 }
 
-func serveVerify(ctx context.Context, w http.ResponseWriter, at *archive.Archive, req api.ArchiveRequest) error {
-	from, err := openBackup(ctx, at, req)
+func serveVerify(ctx context.Context, w http.ResponseWriter, at backupReader, req api.ArchiveRequest) error {
+	from, err := at.open(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -102,7 +127,7 @@ func serveVerify(ctx context.Context, w http.ResponseWriter, at *archive.Archive
 	}
 	result := api.VolumeOperation{Finished: time.Now(), Bytes: progress.total}
 	if err != nil {
-		result.Error = fmt.Sprintf("verify backup %s: %v", at.Location(req.Backup), err)
+		result.Error = fmt.Sprintf("verify backup %s: %v", req.Backup, err)
 	}
 	return json.NewEncoder(w).Encode(result)
 }

@@ -7,13 +7,10 @@
 package autobackup
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cluster/cluster/agent/archive"
@@ -82,62 +79,21 @@ func selectHistory(named []archive.Backup, files []string, v cluster.Volume, epo
 	})
 }
 
-// checkOrigin refuses a backup from another namespace. Its file name proves nothing, because users
-// can choose the name and ID of a new volume. A backup that does not record its namespace must be
-// from the lifetime of the volume or of a predecessor.
-func checkOrigin(v cluster.Volume, b archive.Backup, info volume.Info) error {
+// checkOrigin refuses a backup from another namespace and, except for operators, from another cluster. Its
+// file name proves nothing, because users can choose the name and ID of a new volume. A backup that does
+// not record its namespace must be from the lifetime of the volume or of a predecessor. One that was found
+// by name needs an operator unless it records both.
+func checkOrigin(req api.ArchiveRequest, b archive.Backup, info volume.Info) error {
+	v := req.Volume
 	inherited := slices.ContainsFunc(v.History().Predecessors, func(p cluster.VolumePredecessor) bool { return madeOf(b, p) })
-	if info.Namespace == v.Namespace || info.Namespace == "" && (inherited || !predates(b, v)) {
-		return nil
+	foreign := !info.Cluster.IsZero() && !req.Cluster.IsZero() && info.Cluster != req.Cluster
+	switch {
+	case info.Namespace != v.Namespace && (info.Namespace != "" || !req.ByName && !inherited && predates(b, v)):
+		return cluster.Errorf(cluster.CodeRejected, "read backup %s: it was made of another volume with the name %q: "+
+			"specify that volume's namespace, or restore it from its file with `cluster volume restore`", b.Name, v.Name)
+	case !req.Operator && (foreign || req.ByName && info.Cluster.IsZero()):
+		return cluster.Errorf(cluster.CodeForbidden, "read backup %s: it does not record that this cluster made it: "+
+			"an operator can restore it, also from its file with `cluster volume restore`", b.Name)
 	}
-	return cluster.Errorf(cluster.CodeRejected, "restore volume %q: backup %s was made of another volume: "+
-		"restore it from its file with `cluster volume restore`", v.Name, b.Name)
-}
-
-// openBackup opens the backup of the volume's history with that file name. The destination also has
-// the backups of other volumes, which the caller may not be allowed to read.
-func openBackup(ctx context.Context, at *archive.Archive, req api.ArchiveRequest) (io.ReadCloser, error) {
-	var ids archive.Identities
-	if req.Identity != "" {
-		if err := ids.Add([]byte(req.Identity), nil); err != nil {
-			return nil, fmt.Errorf("read identity: %w", err)
-		}
-	}
-	history, err := listHistory(ctx, at, req.Volume, req.Epoch)
-	if err != nil {
-		return nil, err
-	}
-	i := slices.IndexFunc(history, func(b archive.Backup) bool { return b.Name == req.Backup })
-	if i < 0 {
-		return nil, cluster.Errorf(cluster.CodeNotFound, "volume %q has no stored backup %.200q: "+
-			"`cluster volume backups` lists them", req.Volume.Name, req.Backup)
-	}
-	from, err := at.ReadEncrypted(ctx, req.Backup, ids)
-	if err != nil {
-		return nil, err
-	}
-	content := bufio.NewReader(from)
-	start, err := content.Peek(volume.InfoSize)
-	if err != nil && err != io.EOF {
-		err = fmt.Errorf("read backup %s: %w", at.Location(req.Backup), err)
-	} else {
-		err = checkOrigin(req.Volume, history[i], volume.ParseInfo(start))
-	}
-	if err != nil {
-		from.Close()
-		return nil, err
-	}
-	return struct {
-		io.Reader
-		io.Closer
-	}{content, from}, nil
-}
-
-// describeBackups converts a list to that of the API, which has the newest first.
-func describeBackups(all []archive.Backup) []api.StoredBackup {
-	stored := []api.StoredBackup{}
-	for _, b := range slices.Backward(all) {
-		stored = append(stored, api.StoredBackup{Name: b.Name, At: b.At, Encrypted: strings.HasSuffix(b.Name, archive.EncryptedSuffix)})
-	}
-	return stored
+	return nil
 }

@@ -20,6 +20,7 @@ import (
 // volumeStore is the node that holds the volumes.
 type volumeStore interface {
 	volumeSource
+	ClusterID() cluster.ID
 	Volume(cluster.ID) (cluster.Volume, error)
 	RestoreVolume(ctx context.Context, v cluster.Volume, replace bool, open func() (io.Reader, error)) (volume.Sum, error)
 }
@@ -231,14 +232,14 @@ func (o *Operations) startRestore(env *operationEnv, v cluster.Volume, name stri
 			"restore volume %q: it is being moved to another class: try again when that is done", v.Name)
 	}
 	return o.start(v, api.VolumeOperation{Restore: true, Backup: name, Started: time.Now()}, func(op *operation) (string, error) {
-		at, err := env.plan(env.ctx, v).open()
+		at, err := env.plan(env.ctx, v).reader()
 		if err != nil {
 			return "", err
 		}
 		defer at.Close()
 		var from io.ReadCloser
 		sum, err := env.node.RestoreVolume(env.ctx, v, req.Replace, func() (_ io.Reader, err error) {
-			from, err = openBackup(env.ctx, at, api.ArchiveRequest{Volume: v, Backup: name, Identity: req.Identity})
+			from, err = at.open(env.ctx, api.ArchiveRequest{Volume: v, Cluster: env.node.ClusterID(), Backup: name, Identity: req.Identity})
 			return io.TeeReader(from, op), err
 		})
 		if from != nil {

@@ -48,6 +48,8 @@ func (s *fakeVolumeStore) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
+func (s *fakeVolumeStore) ClusterID() cluster.ID { return cluster.ID{1} }
+
 func (s *fakeVolumeStore) Volumes() []cluster.Volume { return []cluster.Volume{s.volume} }
 
 func (s *fakeVolumeStore) Volume(cluster.ID) (cluster.Volume, error) { return s.volume, nil }
@@ -109,7 +111,7 @@ func TestBackupWithoutNamespaceMustBeNewerThanItsVolume(t *testing.T) {
 	created := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	v := cluster.Volume{Namespace: "shop", CreateTime: created.UnixNano()}
 	for age, allowed := range map[time.Duration]bool{time.Hour: true, -time.Second: true, -time.Hour: false} {
-		if err := checkOrigin(v, archive.Backup{At: created.Add(age)}, volume.Info{}); (err == nil) != allowed {
+		if err := checkOrigin(api.ArchiveRequest{Volume: v}, archive.Backup{At: created.Add(age)}, volume.Info{}); (err == nil) != allowed {
 			t.Errorf("backup %s after volume creation: error = %v, want allowed = %v", age, err, allowed)
 		}
 	}

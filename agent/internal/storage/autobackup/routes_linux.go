@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
@@ -75,13 +74,13 @@ func (o *Operations) serveList(env *operationEnv, v cluster.Volume, r *http.Requ
 	if r.URL.Query().Get("list") == "false" || stored.Destination == "" {
 		return stored, nil
 	}
-	var history []archive.Backup
-	at, err := plan.open()
+	var history []api.StoredBackup
+	at, err := plan.reader()
 	if err == nil {
 		defer at.Close()
-		history, err = listHistory(ctx, at, v, 0) // only the leader looks for forgotten replacements
+		history, err = at.history(ctx, api.ArchiveRequest{Volume: v}) // only the leader looks for forgotten replacements
 	}
-	if stored.Backups = describeBackups(history); err != nil {
+	if stored.Backups = append(stored.Backups, history...); err != nil {
 		stored.ListError = err.Error()
 	}
 	return stored, nil

@@ -57,7 +57,7 @@ func (m *Manager) save(ctx context.Context, v cluster.Volume, to io.Writer, maxP
 	release, err := m.holdUnused(v, "it is being copied")
 	if err == nil {
 		defer release()
-		_, err = volume.WriteBackup(ctx, to, v.HostPath, v)
+		_, err = volume.WriteWithInfo(ctx, to, v.HostPath, volume.InfoOf(v, m.clusterID))
 		return err
 	}
 	if cluster.CodeOf(err) != cluster.CodeRejected { // an error other than "in use"
@@ -81,7 +81,7 @@ func (m *Manager) save(ctx context.Context, v cluster.Volume, to io.Writer, maxP
 			m.log.Warn("cannot remove a temporary volume copy; it is removed when the agent restarts", "volume", v.Name, "err", err)
 		}
 	}()
-	_, err = volume.WriteBackup(ctx, to, copied.Dir(), v)
+	_, err = volume.WriteWithInfo(ctx, to, copied.Dir(), volume.InfoOf(v, m.clusterID))
 	return err
 }
 

@@ -42,6 +42,7 @@ func (m *Manager) saveReadOnly(ctx context.Context, v cluster.Volume, to io.Writ
 		return err
 	}
 	defer b.Close()
+	b.RecordCluster(m.clusterID)
 	if err := b.WriteRest(ctx); err != nil {
 		return err
 	}

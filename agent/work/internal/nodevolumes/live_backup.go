@@ -24,6 +24,7 @@ func (m *Manager) saveLive(ctx context.Context, v cluster.Volume, to io.Writer, 
 		return err
 	}
 	defer b.Close()
+	b.RecordCluster(m.clusterID)
 	start := time.Now()
 	if needed, known := m.fullPauses.Load(v.ID); !known || needed.(time.Duration) > maxPause {
 		err = b.WriteSettled(ctx)

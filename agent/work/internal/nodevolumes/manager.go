@@ -54,14 +54,15 @@ type Task struct {
 
 // Config configures a Manager.
 type Config struct {
-	Host     Host
-	Store    *volume.Manager // nil disables dynamic volumes
-	Migrator Migrator        // nil disables moves
-	Replicas Replicas        // nil disables replicated volumes
-	Shares   Shares          // nil disables shared volumes
-	Drivers  map[string]driver.Driver
-	StateDir string // holds the list of frozen tasks
-	Logger   *slog.Logger
+	Host      Host
+	Store     *volume.Manager // nil disables dynamic volumes
+	Migrator  Migrator        // nil disables moves
+	Replicas  Replicas        // nil disables replicated volumes
+	Shares    Shares          // nil disables shared volumes
+	Drivers   map[string]driver.Driver
+	StateDir  string // holds the list of frozen tasks
+	Logger    *slog.Logger
+	ClusterID cluster.ID // recorded in backups
 }
 
 // Manager manages a node's volumes. Its methods may be called concurrently. Those that change or
@@ -73,13 +74,14 @@ type Manager struct {
 
 // sharedState is the same for all stores.
 type sharedState struct {
-	host     Host
-	replicas Replicas
-	shares   Shares
-	migrator Migrator
-	drivers  map[string]driver.Driver
-	stateDir string
-	log      *slog.Logger
+	host      Host
+	replicas  Replicas
+	shares    Shares
+	migrator  Migrator
+	drivers   map[string]driver.Driver
+	stateDir  string
+	log       *slog.Logger
+	clusterID cluster.ID
 
 	failed     sync.Map // the IDs of the volumes that have failed since the agent started
 	migrations volumeMigrations
@@ -94,7 +96,7 @@ type sharedState struct {
 func New(c Config) *Manager {
 	return &Manager{store: c.Store, sharedState: &sharedState{
 		host: c.Host, replicas: c.Replicas, shares: c.Shares, migrator: c.Migrator, drivers: c.Drivers, stateDir: c.StateDir, log: c.Logger,
-		migrations: newVolumeMigrations(),
+		clusterID: c.ClusterID, migrations: newVolumeMigrations(),
 	}}
 }
 

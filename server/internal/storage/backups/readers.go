@@ -25,7 +25,7 @@ type Reader struct {
 
 // Request returns the request that makes the reader's node access the volume's backups.
 func (r Reader) Request(sn *state.Snapshot, sealer Sealer, v *cluster.Volume) (req api.ArchiveRequest, err error) {
-	req.Volume, req.Epoch = *v, Epoch(sn)
+	req.Volume, req.Epoch, req.Cluster = *v, Epoch(sn), ClusterID(sn)
 	if r.Destination != "" {
 		req.Destination, err = OpenDestination(sn, sealer, r.Destination)
 	} else if !IsBucket(r.Location) {
