@@ -68,7 +68,12 @@ var settingsNotices = map[string]string{
 func testResults[T api.DestinationResult | api.ShareTestResult](title string, results []T, next pageLink) resultPage {
 	p := resultPage{Title: title, Text: "The test has passed.", Next: next}
 	for _, r := range results {
-		p.Nodes = append(p.Nodes, nodeResult(r))
+		switch r := any(r).(type) {
+		case api.DestinationResult:
+			p.Nodes = append(p.Nodes, nodeResult{Node: r.Node, Error: r.Error})
+		case api.ShareTestResult:
+			p.Nodes = append(p.Nodes, nodeResult{Node: r.Node, Error: r.Error})
+		}
 	}
 	if p.Failed = slices.ContainsFunc(p.Nodes, func(r nodeResult) bool { return r.Error != "" }); p.Failed {
 		p.Text = "The nodes that failed the test cannot use it. Fix them, and test it again."
