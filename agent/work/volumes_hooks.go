@@ -3,11 +3,9 @@
 package work
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/cluster/cluster/driver"
@@ -29,7 +27,7 @@ func (r *allocRunner) runBackupHook(ctx context.Context, rec *allocRecord, i int
 	if err != nil {
 		return err
 	}
-	var stderr tailBuffer
+	var stderr outputTail
 	exit, err := p.exec(ctx, driver.ExecRequest{Command: line, Stderr: &stderr})
 	switch {
 	case errors.Is(context.Cause(ctx), errTimeout):
@@ -37,23 +35,7 @@ func (r *allocRunner) runBackupHook(ctx context.Context, rec *allocRecord, i int
 	case err != nil:
 		return err
 	case !exit.Successful():
-		return fmt.Errorf("exited with status %d: %s", exit.Code, stderr.lastLine())
+		return fmt.Errorf("exited with status %d: %s", exit.Code, outputSummary(p.redactor.Text(stderr.String())))
 	}
 	return nil
-}
-
-// tailBuffer keeps the last bytes written to it.
-type tailBuffer struct{ text []byte }
-
-// Write implements io.Writer.
-func (b *tailBuffer) Write(p []byte) (int, error) {
-	const limit = 500
-	b.text = append(b.text, p...)
-	b.text = bytes.Clone(b.text[max(0, len(b.text)-limit):])
-	return len(p), nil
-}
-
-func (b *tailBuffer) lastLine() string {
-	lines := strings.Split(strings.TrimSpace(string(b.text)), "\n")
-	return strings.ToValidUTF8(lines[len(lines)-1], "")
 }
