@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/project"
 )
 
 const extensionKey = "x-cluster"
@@ -20,13 +22,17 @@ type extension struct {
 	hosts      []string // of an ingress route
 	port       int      // that the route leads to; 0: the service's first
 	node, pool string
-	paths      string // see Input.Paths
+	paths      string              // see Input.Paths
+	actions    map[string][]string // the commands of project.BackupActions
 }
+
+// serviceExtensionKeys are the keys of a service's extension.
+var serviceExtensionKeys = slices.Concat([]string{"host", "port", "node", "pool"}, project.BackupActions)
 
 // serviceExtension returns the service's settings over the project's.
 func (t *translator) serviceExtension(s types.ServiceConfig) extension {
-	x, project := t.readExtension(serviceKey(s.Name), s.Extensions), t.readExtension(nil, t.Project.Extensions)
-	x.node, x.pool = cmp.Or(x.node, project.node), cmp.Or(x.pool, project.pool)
+	x, defaults := t.readExtension(serviceKey(s.Name), s.Extensions), t.readExtension(nil, t.Project.Extensions)
+	x.node, x.pool = cmp.Or(x.node, defaults.node), cmp.Or(x.pool, defaults.pool)
 	return x
 }
 
@@ -39,6 +45,7 @@ func (t *translator) readExtension(at []string, all types.Extensions) (x extensi
 	if set && !ok {
 		t.fail(at, "expected a mapping, such as { host: shop.example.org } or { node: db1 }")
 	}
+	x.actions = map[string][]string{}
 	for _, name := range sortedKeys(settings) {
 		key := append(slices.Clone(at), name)
 		values, ok := scalars(settings[name])
@@ -49,8 +56,14 @@ func (t *translator) readExtension(at []string, all types.Extensions) (x extensi
 			}
 		case !ofService && name != "node" && name != "pool":
 			t.fail(key, "unknown key: at the top level, the keys are node, pool and paths")
-		case !slices.Contains([]string{"host", "port", "node", "pool"}, name):
-			t.fail(key, "unknown key: the keys are host, port, node and pool")
+		case !slices.Contains(serviceExtensionKeys, name):
+			t.fail(key, "unknown key: the keys are %s", strings.Join(serviceExtensionKeys, ", "))
+		case slices.Contains(project.BackupActions, name):
+			words, err := parseCommand(settings[name])
+			if err != nil {
+				t.fail(key, "%v", err)
+			}
+			x.actions[name] = words
 		case !ok || len(values) == 0 || len(values) > 1 && name != "host":
 			t.fail(key, "expected one value that is not empty")
 		case name == "host":

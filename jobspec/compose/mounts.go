@@ -176,6 +176,7 @@ func (t *taskBuilder) addVolume(v *Volume) {
 
 // mountVolume adds a volume_mount block. The group requests write access unless all are readOnly.
 func (t *taskBuilder) mountVolume(name string, m types.ServiceVolumeConfig, subpath string, readOnly bool) *hclblock.Block {
+	t.mountsVolume = true
 	before, mounted := t.groupVolumes[name]
 	t.groupVolumes[name] = groupVolume{readOnly: readOnly && (before.readOnly || !mounted)}
 	return t.task.Block("volume_mount").Put("volume", name).Set("subpath", subpath).Put("destination", m.Target).Set("read_only", m.ReadOnly || readOnly)

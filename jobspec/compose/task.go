@@ -39,6 +39,7 @@ type taskBuilder struct {
 	task, config *hclblock.Block
 	binds        []string // the volumes option
 	usesSecret   bool     // a setting refers to the secret block
+	mountsVolume bool     // it has a volume_mount block
 }
 
 func (b *jobBuilder) task(s types.ServiceConfig) *hclblock.Block {
@@ -68,6 +69,7 @@ func (b *jobBuilder) task(s types.ServiceConfig) *hclblock.Block {
 	t.unsetEnvironment()
 	t.hooks("post_start", s.PostStart)
 	t.hooks("pre_stop", s.PreStop)
+	t.backupActions()
 	if t.usesSecret {
 		t.task.Block("secret", secretBlock).Put("provider", "nomad").Put("path", t.job.Variable)
 	}

@@ -166,6 +166,7 @@ func TestBadInputGetsAClearError(t *testing.T) {
 // Any text is loaded or refused, and whatever is loaded can be translated and its problems located.
 func FuzzLoad(f *testing.F) {
 	f.Add("services: {a: {image: i, ports: ['1-2:3'], volumes: ['./a:/a', /b], x-cluster: {host: [a]}}}")
+	f.Add(`services: {a: {image: i, volumes: [/b], x-cluster: {before-backup: "a 'b c' >d", after-backup: [a, 1]}}}`)
 	f.Add("x: &x {<<: *x}\nservices: {a: {extends: a}, b: {network_mode: 'service:b', volumes_from: [b]}}")
 	f.Fuzz(func(t *testing.T, text string) {
 		if strings.Contains(text, "file") || strings.Contains(text, "include") || strings.Contains(text, "seccomp") { // they would read this host's files

@@ -18,6 +18,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/projectdir"
 	"github.com/cluster/cluster/internal/text/sops"
 )
@@ -346,7 +347,8 @@ func (s *sources) literals() map[string]bool {
 				all[name+"="+text] = true
 			}
 			var words types.ShellCommand
-			if (name == "command" || name == "entrypoint") && words.DecodeMapstructure(target(item).Value) == nil {
+			isCommand := name == "command" || name == "entrypoint" || slices.Contains(project.BackupActions, name)
+			if isCommand && words.DecodeMapstructure(target(item).Value) == nil {
 				for _, word := range words {
 					if text, ok := unescape(word); ok {
 						all[text] = true
