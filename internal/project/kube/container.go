@@ -36,7 +36,7 @@ func (b *jobBuilder) container(c field, initOrder int) *hclblock.Block {
 	c.ignore("terminationMessagePath", "terminationMessagePolicy", "stdinOnce", "resizePolicy")
 	t.task = new(hclblock.Block).Block("task", t.taskName).Put("driver", "docker")
 	t.task.Put("grace_period", max(b.pod.get("terminationGracePeriodSeconds").seconds(30), time.Second))
-	isSidecar := initOrder > 0 && c.get("restartPolicy").str() == "Always"
+	isSidecar := initOrder > 0 && restartsAlways(c)
 	if initOrder > 0 {
 		t.task.Block("lifecycle").Put("hook", "prestart").Put("order", initOrder).Set("sidecar", isSidecar)
 	}
@@ -53,6 +53,7 @@ func (b *jobBuilder) container(c field, initOrder int) *hclblock.Block {
 	if initOrder == 0 || isSidecar {
 		t.probes()
 		t.hooks()
+		t.backupActions()
 	}
 	if t.usesSecret {
 		t.task.Block("secret", secretBlock).Put("provider", "nomad").Put("path", b.job.Variable)
@@ -60,6 +61,9 @@ func (b *jobBuilder) container(c field, initOrder int) *hclblock.Block {
 	b.restartPolicy(t.task, isSidecar)
 	return t.task
 }
+
+// restartsAlways reports whether an init container is a sidecar.
+func restartsAlways(c field) bool { return c.get("restartPolicy").str() == "Always" }
 
 func (t *taskBuilder) hosts() {
 	if t.usesHostNetwork() {

@@ -40,6 +40,8 @@ func (b *jobBuilder) translatePod() {
 	b.aliases()
 	b.ingressRoutes()
 	b.networkPolicy()
+	sidecars := slices.DeleteFunc(slices.Clone(initContainers), func(c field) bool { return !restartsAlways(c) })
+	b.actions = b.readActions(slices.Concat(containers, sidecars))
 	var tasks []*hclblock.Block
 	for _, c := range containers { // the first is the default for logs and exec
 		tasks = append(tasks, b.container(c, 0))

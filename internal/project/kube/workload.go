@@ -75,6 +75,7 @@ type jobBuilder struct {
 	name        text // of a pod
 	fsGroup     int  // -1 if there is none
 	volumes     map[string]*podVolume
+	actions     []podAction
 	liveKeys    map[string]bool // the ConfigMap values in the job's variable
 	liveBytes   int             // their size
 	followsData bool            // a change of a mounted ConfigMap or Secret replaces the pods
@@ -114,8 +115,8 @@ func (b *jobBuilder) use(ref Ref) *Object {
 	return b.objects[ref]
 }
 
-// annotations makes a change of the pods' annotations replace them, as in Kubernetes. Their text stays out
-// of the job. A checksum stands for mounted files, whose real content is compared instead.
+// annotations makes a change of the pods' annotations replace them, as in Kubernetes. The job has only a hash
+// of them. A checksum stands for mounted files, whose real content is compared instead.
 func (b *jobBuilder) annotations() {
 	if b.object.Kind != Pod {
 		b.meta.ignore("name", "namespace", "creationTimestamp")

@@ -97,6 +97,7 @@ func FuzzTranslate(f *testing.F) {
 	f.Add(webService + web("", "") + obj(Ingress, "i", "spec: {rules: [{host: a.example.org, http: {paths: [{path: /a, backend: {serviceName: web, servicePort: 80}}]}}]}") +
 		obj(NetworkPolicy, "p", "spec: {ingress: [{from: [{podSelector: {}}], ports: [{port: 80}]}]}"))
 	f.Add(workloadWith(StatefulSet, "db", "volumeClaimTemplates: [{metadata: {name: d}}],", "", "volumeMounts: [{name: d, mountPath: /d}]"))
+	f.Add(annotatedPods(`x-cluster/before-backup: '["a", "${B}"]', post.hook.backup.velero.io/command: c`))
 	f.Fuzz(func(t *testing.T, text string) {
 		var r manifest.Reader
 		if r.Add("f", []byte(text)) != nil {
