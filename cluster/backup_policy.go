@@ -19,9 +19,16 @@ type BackupPolicy struct {
 	Destination string        `json:",omitempty"`
 	Interval    time.Duration `json:",omitempty"` // the time between backups, unless Cron is set
 	Cron        string        `json:",omitempty"`
-	TimeZone    string        `json:",omitempty"` // of Cron; the default is UTC
-	Keep        int           `json:",omitempty"` // the number of backups to keep
-	KeepFor     time.Duration `json:",omitempty"` // the retention period; 0 means no age limit
+	TimeZone    string        `json:",omitempty"` // of Cron and the calendar rules; the default is UTC
+	Keep        int           `json:",omitempty"` // the number of newest backups to keep
+	KeepFor     time.Duration `json:",omitempty"` // the age limit of those; 0 means none
+	// KeepDaily, KeepWeekly and KeepMonthly are the calendar rules. Each keeps the newest backup of
+	// that many days, ISO weeks or months that have one, whatever Keep and KeepFor say.
+	KeepDaily   int `json:",omitempty"`
+	KeepWeekly  int `json:",omitempty"`
+	KeepMonthly int `json:",omitempty"`
+	// Exclude is a pointer so that policies stay comparable. Compare them with Equal.
+	Exclude *ExcludePatterns `json:",omitempty"`
 	// MaxPause limits how long tasks are paused for a backup of their volume.
 	MaxPause time.Duration `json:",omitempty"`
 	// ModifyTime is when the policy was stored, in unix nanoseconds. Only servers set it.
@@ -34,13 +41,31 @@ const (
 	DefaultBackupKeep     = 14
 )
 
-// WithDefaults returns the policy with its interval and number of backups filled in.
+// HasCalendarRules reports whether the policy keeps daily, weekly or monthly backups.
+func (p BackupPolicy) HasCalendarRules() bool {
+	return p.KeepDaily > 0 || p.KeepWeekly > 0 || p.KeepMonthly > 0
+}
+
+// HasFields05 reports whether the policy has a setting that releases up to 0.4.0 ignore.
+func (p BackupPolicy) HasFields05() bool { return p.HasCalendarRules() || len(p.Exclude.List()) > 0 }
+
+// Location returns the policy's time zone, or UTC if that is unknown.
+func (p BackupPolicy) Location() *time.Location {
+	zone, _ := loadZone(p.TimeZone)
+	return cmp.Or(zone, time.UTC)
+}
+
+// WithDefaults returns the policy with its interval and number of backups filled in. With calendar
+// rules, that number defaults to 1.
 func (p BackupPolicy) WithDefaults() BackupPolicy {
 	if p.Off {
 		return p
 	}
 	if p.Cron == "" {
 		p.Interval = cmp.Or(p.Interval, DefaultBackupInterval)
+	}
+	if p.HasCalendarRules() {
+		p.Keep = cmp.Or(p.Keep, 1)
 	}
 	p.Keep = cmp.Or(p.Keep, DefaultBackupKeep)
 	return p
@@ -52,8 +77,8 @@ func (p *BackupPolicy) Equal(other *BackupPolicy) bool {
 		return p == other
 	}
 	a, b := p.WithDefaults(), other.WithDefaults()
-	a.ModifyTime, b.ModifyTime = 0, 0
-	return a == b
+	a.ModifyTime, b.ModifyTime, a.Exclude, b.Exclude = 0, 0, nil, nil
+	return a == b && slices.Equal(p.Exclude.List(), other.Exclude.List())
 }
 
 // Validate checks everything but the existence of the destination.
@@ -65,12 +90,21 @@ func (p BackupPolicy) Validate() error {
 		return Errorf(CodeInvalid, "both an interval and a cron expression are set: remove one of them")
 	case p.Interval != 0 && p.Interval < time.Minute:
 		return Errorf(CodeInvalid, "the interval is %s: backups must be at least 1m apart", p.Interval)
-	case p.Keep < 0 || p.KeepFor < 0 || p.MaxPause < 0:
+	case min(p.Keep, p.KeepDaily, p.KeepWeekly, p.KeepMonthly) < 0 || p.KeepFor < 0 || p.MaxPause < 0:
 		return Errorf(CodeInvalid, "the retention and the maximum pause must not be negative")
-	case p.Cron == "" && p.TimeZone != "":
-		return Errorf(CodeInvalid, `a time zone needs a cron expression: add one, such as "0 3 * * *"`)
-	case p.Cron == "":
-		return nil
+	case p.HasCalendarRules() && p.KeepFor > 0 && p.Keep == 0:
+		return Errorf(CodeInvalid, "the maximum age would have no effect, because it does not apply to daily, weekly "+
+			"or monthly backups: remove it, or also set the number of newest backups to keep")
+	case p.Cron == "" && p.TimeZone != "" && !p.HasCalendarRules():
+		return Errorf(CodeInvalid, `a time zone needs a cron expression, or daily, weekly or monthly backups: `+
+			`remove it, or add an expression such as "0 3 * * *"`)
+	}
+	if err := p.Exclude.validate(); err != nil {
+		return err
+	}
+	if p.Cron == "" {
+		_, err := loadZone(p.TimeZone)
+		return err
 	}
 	schedule, err := p.schedule()
 	if err != nil {
@@ -107,15 +141,32 @@ func (p BackupPolicy) DescribeSchedule() string {
 	return "every " + compactDuration(cmp.Or(p.Interval, DefaultBackupInterval))
 }
 
+// DescribeRetention returns what the policy keeps for display, such as "14 + 12 monthly".
+func (p BackupPolicy) DescribeRetention() string {
+	text := fmt.Sprint(p.WithDefaults().Keep)
+	if p.KeepFor > 0 {
+		text += " for at most " + compactDuration(p.KeepFor)
+	}
+	for i, count := range []int{p.KeepDaily, p.KeepWeekly, p.KeepMonthly} {
+		if count > 0 {
+			text += fmt.Sprintf(" + %d %s", count, []string{"daily", "weekly", "monthly"}[i])
+		}
+	}
+	if p.Cron == "" && p.TimeZone != "" {
+		text += " (" + p.TimeZone + ")"
+	}
+	return text
+}
+
 // String returns all settings for display, such as "every 6h to offsite, keep 14".
 func (p BackupPolicy) String() string {
 	if p.Off {
 		return "off"
 	}
-	text := fmt.Sprintf("%s to %s, keep %d", p.DescribeSchedule(), cmp.Or(p.Destination, "the default destination"),
-		p.WithDefaults().Keep)
-	if p.KeepFor > 0 {
-		text += " for at most " + compactDuration(p.KeepFor)
+	text := fmt.Sprintf("%s to %s, keep %s", p.DescribeSchedule(), cmp.Or(p.Destination, "the default destination"),
+		p.DescribeRetention())
+	if patterns := p.Exclude.List(); len(patterns) > 0 {
+		text += fmt.Sprintf(", exclude %q", patterns)
 	}
 	if p.MaxPause > 0 {
 		text += ", pause at most " + compactDuration(p.MaxPause)
@@ -174,13 +225,13 @@ func (b BackupBlock) Selects(name string) bool {
 }
 
 const (
-	attributeBackupPolicies = "backup.policies"
-	attributeBackupBlock    = "unique.backup." // + the name of a setting
+	attributeBackupPolicies = "backup.policies" // "1" in 0.4.0, then "2"
+	attributeBackupBlock    = "unique.backup."  // + the name of a setting
 )
 
 // SetAttributes announces the block, which can be zero, and that the node follows backup policies.
 func (b BackupBlock) SetAttributes(all map[string]string) {
-	all[attributeBackupPolicies] = "1"
+	all[attributeBackupPolicies] = "2"
 	settings := map[string]string{"to": b.To, "volumes": strings.Join(b.Volumes, " "),
 		"interval": b.Interval.String(), "cron": b.Cron, "time_zone": b.TimeZone}
 	for name, value := range settings {
@@ -192,6 +243,11 @@ func (b BackupBlock) SetAttributes(all map[string]string) {
 
 // FollowsBackupPolicies is false for releases up to 0.3.0, which also announce no backup block.
 func (n *Node) FollowsBackupPolicies() bool { return n.Attributes[attributeBackupPolicies] != "" }
+
+// KnowsBackupFields05 is false for releases up to 0.4.0; see [BackupPolicy.HasFields05].
+func (n *Node) KnowsBackupFields05() bool {
+	return n.FollowsBackupPolicies() && n.Attributes[attributeBackupPolicies] != "1"
+}
 
 // BackupBlock returns the block that the node announces. n can be nil.
 func (n *Node) BackupBlock() BackupBlock {

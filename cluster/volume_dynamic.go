@@ -163,6 +163,20 @@ type VolumeBackup struct {
 	// Host is the host and the recipients of the newest successful backup. Only servers set it. It is
 	// nil if they are unknown, or were recorded without typed fields.
 	Host *BackupHost `json:",omitempty"`
+	// Shrink is set while retention holds a backup because the volume has shrunk. In a node's report,
+	// nil leaves it unchanged, and the zero value clears it.
+	Shrink *BackupShrink `json:",omitempty"`
+	// ShrinkDismissed is the At of the latest Shrink that a user has dismissed. No backup up to that
+	// time is held. Only servers set it.
+	ShrinkDismissed int64 `json:",omitempty"`
+}
+
+// BackupShrink is the last large backup of a volume whose later backups are all less than half its size.
+type BackupShrink struct {
+	At          int64  // its start, in unix nanoseconds
+	Place       string // its location
+	Bytes       int64  // its size
+	NewestBytes int64  // the size of the newest backup when the shrink was found
 }
 
 // VolumeFolder is the PluginID of volumes that are plain directories.

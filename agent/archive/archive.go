@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"path"
 	"slices"
 	"strings"
@@ -37,11 +38,17 @@ type backupStore interface {
 	create(ctx context.Context, name string) (pendingFile, error)
 	// open opens a file for reading. The error has CodeNotFound if it does not exist.
 	open(ctx context.Context, name string) (io.ReadCloser, error)
-	// list returns the names of all files, excluding subdirectories.
-	list(ctx context.Context) ([]string, error)
+	// list returns all files, excluding subdirectories.
+	list(ctx context.Context) ([]listedFile, error)
 	// remove deletes a file. A missing file is not an error.
 	remove(ctx context.Context, name string) error
 	close()
+}
+
+// listedFile is an entry of a listing.
+type listedFile struct {
+	name string
+	size func() (int64, error) // in a directory, each call accesses the file system
 }
 
 type pendingFile interface {
@@ -306,6 +313,7 @@ type Backup struct {
 	Volume string // the volume's name at the time of the backup
 	ID     string // the volume's short ID
 	At     time.Time
+	Size   int64 // of the stored file, in bytes
 }
 
 const (
@@ -329,18 +337,26 @@ func (r Recipients) NameFor(v *cluster.Volume, at time.Time) string {
 }
 
 // List lists the backups that are named by NameFor, encrypted or not, and for which keep returns
-// true, oldest first.
+// true, oldest first. The argument of keep has no Size.
 func (a *Archive) List(ctx context.Context, keep func(Backup) bool) (backups []Backup, err error) {
-	names, err := a.Names(ctx)
+	files, err := a.list(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range names {
-		if found := backupNamePattern().FindStringSubmatch(name); found != nil {
-			at, err := time.Parse(timeLayout, found[3])
-			if b := (Backup{Name: name, Volume: found[1], ID: found[2], At: at}); err == nil && keep(b) {
-				backups = append(backups, b)
-			}
+	for _, file := range files {
+		found := backupNamePattern().FindStringSubmatch(file.name)
+		if found == nil {
+			continue
+		}
+		b := Backup{Name: file.name, Volume: found[1], ID: found[2]}
+		if b.At, err = time.Parse(timeLayout, found[3]); err != nil || !keep(b) {
+			continue
+		}
+		switch b.Size, err = file.size(); {
+		case err == nil:
+			backups = append(backups, b)
+		case !errors.Is(err, fs.ErrNotExist): // otherwise it has just expired
+			return nil, fmt.Errorf("list backups in %s: %w", a.location, err)
 		}
 	}
 	slices.SortFunc(backups, func(a, b Backup) int { return a.At.Compare(b.At) })

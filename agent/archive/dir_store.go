@@ -115,14 +115,21 @@ func (d dirStore) open(_ context.Context, name string) (io.ReadCloser, error) {
 	return from, err
 }
 
-func (d dirStore) list(context.Context) (names []string, err error) {
+func (d dirStore) list(context.Context) (files []listedFile, err error) {
 	entries, err := os.ReadDir(string(d))
 	for _, entry := range entries {
-		if entry.Type().IsRegular() {
-			names = append(names, entry.Name())
+		if !entry.Type().IsRegular() {
+			continue
 		}
+		files = append(files, listedFile{entry.Name(), func() (int64, error) {
+			info, err := entry.Info()
+			if err != nil {
+				return 0, err
+			}
+			return info.Size(), nil
+		}})
 	}
-	return names, d.explainMissing(err)
+	return files, d.explainMissing(err)
 }
 
 func (d dirStore) remove(_ context.Context, name string) error {

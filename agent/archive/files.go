@@ -53,10 +53,18 @@ func (a *Archive) OpenFile(ctx context.Context, name string) (io.ReadCloser, err
 }
 
 // Names returns the names of all files, excluding subdirectories.
-func (a *Archive) Names(ctx context.Context) ([]string, error) {
-	names, err := a.store.list(ctx)
+func (a *Archive) Names(ctx context.Context) (names []string, err error) {
+	files, err := a.list(ctx)
+	for _, file := range files {
+		names = append(names, file.name)
+	}
+	return names, err
+}
+
+func (a *Archive) list(ctx context.Context) ([]listedFile, error) {
+	files, err := a.store.list(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list backups in %s: %w", a.location, err)
 	}
-	return names, nil
+	return files, nil
 }

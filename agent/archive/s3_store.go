@@ -87,14 +87,14 @@ func (s *s3Store) open(ctx context.Context, name string) (io.ReadCloser, error) 
 	return s.bucket.Get(ctx, s.prefix+name)
 }
 
-func (s *s3Store) list(ctx context.Context) (names []string, err error) {
-	all, err := s.bucket.Names(ctx, s.prefix)
-	for _, name := range all {
-		if name = strings.TrimPrefix(name, s.prefix); name != "" && !strings.Contains(name, "/") {
-			names = append(names, name)
+func (s *s3Store) list(ctx context.Context) (files []listedFile, err error) {
+	all, err := s.bucket.Objects(ctx, s.prefix)
+	for _, object := range all {
+		if name := strings.TrimPrefix(object.Name, s.prefix); name != "" && !strings.Contains(name, "/") {
+			files = append(files, listedFile{name, func() (int64, error) { return object.Size, nil }})
 		}
 	}
-	return names, err
+	return files, err
 }
 
 func (s *s3Store) remove(ctx context.Context, name string) error {

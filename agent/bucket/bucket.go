@@ -108,6 +108,21 @@ func (b *Bucket) Close() { b.transport.CloseIdleConnections() }
 
 // Names returns the names of the objects that start with prefix, in order.
 func (b *Bucket) Names(ctx context.Context, prefix string) (all []string, err error) {
+	objects, err := b.Objects(ctx, prefix)
+	for _, object := range objects {
+		all = append(all, object.Name)
+	}
+	return all, err
+}
+
+// Object is an entry of a listing.
+type Object struct {
+	Name string
+	Size int64 // bytes
+}
+
+// Objects is like Names, and also returns the sizes.
+func (b *Bucket) Objects(ctx context.Context, prefix string) (all []Object, err error) {
 	for listing := (Listing{Prefix: prefix}); !listing.Done(); {
 		var page minio.ListBucketV2Result
 		err := b.call(ctx, func(_ *attempt, client *minio.Core) (err error) {
@@ -121,7 +136,7 @@ func (b *Bucket) Names(ctx context.Context, prefix string) (all []string, err er
 			return nil, fmt.Errorf("list: %w", err)
 		}
 		for _, object := range page.Contents {
-			all = append(all, object.Key)
+			all = append(all, Object{object.Key, object.Size})
 		}
 	}
 	return all, nil

@@ -40,9 +40,16 @@ func (t *translator) backupPolicy(v types.VolumeConfig, at []string, value any) 
 func setBackupKey(p *cluster.BackupPolicy, key string, value any) (err error) {
 	text := map[string]*string{"destination": &p.Destination, "cron": &p.Cron, "time_zone": &p.TimeZone}[key]
 	duration := map[string]*time.Duration{"interval": &p.Interval, "keep_for": &p.KeepFor, "max_pause": &p.MaxPause}[key]
+	count := map[string]*int{"keep": &p.Keep, "keep_daily": &p.KeepDaily, "keep_weekly": &p.KeepWeekly,
+		"keep_monthly": &p.KeepMonthly}[key]
 	switch values, ok := scalars(value); {
-	case text == nil && duration == nil && key != "keep":
-		return errors.New("unknown key: the keys are destination, interval, cron, time_zone, keep, keep_for and max_pause")
+	case key == "exclude" && ok:
+		p.Exclude = cluster.NewExcludePatterns(values)
+	case key == "exclude":
+		return errors.New("expected a list of patterns, such as [cache, \"**/*.log\"]")
+	case text == nil && duration == nil && count == nil:
+		return errors.New("unknown key: the keys are destination, interval, cron, time_zone, keep, keep_for, " +
+			"keep_daily, keep_weekly, keep_monthly, exclude and max_pause")
 	case !ok || len(values) != 1:
 		return errors.New("expected one value that is not empty")
 	case text != nil:
@@ -54,7 +61,7 @@ func setBackupKey(p *cluster.BackupPolicy, key string, value any) (err error) {
 		}
 		*duration = time.Duration(d)
 	default:
-		if p.Keep, err = strconv.Atoi(values[0]); err != nil || p.Keep < 1 {
+		if *count, err = strconv.Atoi(values[0]); err != nil || *count < 1 {
 			return errors.New("expected a number of at least 1")
 		}
 	}

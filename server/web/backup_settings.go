@@ -34,8 +34,12 @@ const backupSettingsNoun = "backup destinations and cluster-wide policies"
 
 // checkBackupPoliciesSupported fails while a server would ignore policies as leader.
 func (h *storageHandler) checkBackupPoliciesSupported() error {
-	if gate, ok := h.Core.(autopilotOperator); ok {
-		return gate.CheckSupported(state.KindTypedFields)
+	return h.checkServersSupport(state.KindTypedFields)
+}
+
+func (h *storageHandler) checkServersSupport(kind state.Kind) error {
+	if gate, ok := h.Core.(interface{ CheckSupported(state.Kind) error }); ok {
+		return gate.CheckSupported(kind)
 	}
 	return nil
 }
@@ -140,7 +144,11 @@ func (h *storageHandler) decodeBackupPolicy(r *request) (req api.BackupPolicyReq
 	}
 	now := time.Now()
 	req.Policy.ModifyTime = now.UnixNano()
-	if err = cmp.Or(h.checkBackupPoliciesSupported(), req.Policy.Validate()); err == nil && req.Policy.Next(now).IsZero() {
+	err = cmp.Or(h.checkBackupPoliciesSupported(), req.Policy.Validate())
+	if err == nil && req.Policy.HasFields05() {
+		err = h.checkServersSupport(state.KindFields05)
+	}
+	if err == nil && req.Policy.Next(now).IsZero() {
 		err = cluster.Errorf(cluster.CodeInvalid, "the cron expression %.100q matches no future time", req.Policy.Cron)
 	}
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
 )
 
 func TestOnlyOperatorsManageDestinationsAndNobodyReadsTheirSecrets(t *testing.T) {
@@ -49,5 +50,28 @@ func TestNewVolumeCannotClaimABackupHistory(t *testing.T) {
 	}
 	if got := made.Volume.BackupHistory; got != nil {
 		t.Errorf("history = %+v, want nil", got)
+	}
+}
+
+// serversOf040 is a backend with a server of release 0.4.0.
+type serversOf040 struct{ *testAPI }
+
+func (serversOf040) CheckSupported(kind state.Kind) error {
+	if kind >= state.KindFields05 {
+		return cluster.NeedsUpgrade("upgrade it first")
+	}
+	return nil
+}
+
+func TestNewPolicySettingsWaitForAllServers(t *testing.T) {
+	w := newUnlistenedAPI(t)
+	w.handler.(*apiHandler).Core = serversOf040{w}
+	for setting, refused := range map[string]bool{`"Keep": 3`: false, `"KeepWeekly": 4`: true, `"Exclude": ["cache"]`: true} {
+		for _, route := range []api.Route{api.BackupPolicyWrite, api.SnapshotPolicyWrite, api.VolumePolicyWrite} {
+			got := w.doAs(root, "", route.Method, route.URL(cluster.ID{1}.String()), `{"Policy": {`+setting+`}}`)
+			if strings.Contains(got.Body.String(), "upgrade it first") != refused {
+				t.Errorf("%s with %s: got %d %s, want refused = %v", route.Path, setting, got.Code, got.Body, refused)
+			}
+		}
 	}
 }

@@ -189,7 +189,7 @@ func (s *Server) list(w http.ResponseWriter, q url.Values) {
 		if !strings.HasPrefix(name, q.Get("prefix")) || name <= q.Get("continuation-token") {
 			continue
 		}
-		fmt.Fprintf(w, "<Contents><Key>%s</Key></Contents>", url.QueryEscape(name))
+		fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size></Contents>", url.QueryEscape(name), len(s.objects[name]))
 		if listed++; listed == 2 {
 			fmt.Fprintf(w, "<IsTruncated>true</IsTruncated><NextContinuationToken>%s</NextContinuationToken>", html.EscapeString(name))
 			return

@@ -27,6 +27,8 @@ func TestUpChangesOnlyTheProjectsBackupPolicy(t *testing.T) {
 		f.writeShop()
 		f.write("compose.yaml", shopWithBackup("{destination: offsite, interval: 6h, keep: 3, keep_for: 48h, max_pause: 5m}"))
 		f.expectPolicy("set", "every 6h to offsite, keep 3 for at most 48h, pause at most 5m")
+		f.write("compose.yaml", shopWithBackup("{destination: offsite, keep_daily: 7, keep_weekly: 4, keep_monthly: 6, exclude: [tmp, '*.log']}"))
+		f.expectPolicy("calendar", `every 24h to offsite, keep 1 + 7 daily + 4 weekly + 6 monthly, exclude ["tmp" "*.log"]`)
 		f.write("compose.yaml", shopWithBackup("off"))
 		f.expectPolicy("changed", "off")
 		f.write("compose.yaml", dbAndWeb)
@@ -44,6 +46,7 @@ func TestInvalidBackupPolicyFailsThePlan(t *testing.T) {
 		"{every: 1h}":                     "unknown key",
 		"{keep: 0}":                       "at least 1",
 		"{interval: 1h, cron: 0 3 * * *}": "both an interval and a cron",
+		"{exclude: [/var/tmp]}":           "from the volume's root",
 		"[daily]":                         "expected a mapping",
 	} {
 		simulate(t, func(t *testing.T, f *fixture) {

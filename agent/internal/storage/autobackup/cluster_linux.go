@@ -111,7 +111,9 @@ func (c ClusterConfig) backUpIfDue(ctx context.Context, times timetable, now tim
 	if err := c.Server.ReportBackup(ctx, api.KeptBackup{At: archive.At, Index: archive.Index}); err != nil { // not retried: the next backup is recorded anyway
 		c.Logger.Warn("backup written, but cannot record it in the cluster state", "path", path, "err", err)
 	}
-	for _, old := range expiredBackups(append(existing, now), now, schedule, times) {
+	retention := cluster.BackupPolicy{Interval: schedule.Interval, Cron: schedule.Cron, TimeZone: schedule.TimeZone,
+		Keep: schedule.Keep, KeepFor: schedule.KeepFor}
+	for _, old := range expiredSnapshots(append(existing, now), retention, now) {
 		if err := os.Remove(filepath.Join(schedule.Dir, backupPrefix+old.UTC().Format(backupTimeLayout)+backupSuffix)); err != nil {
 			return err
 		}
@@ -133,23 +135,4 @@ func listBackups(dir string) (times []time.Time, err error) {
 	}
 	slices.SortFunc(times, time.Time.Compare)
 	return times, err
-}
-
-// expiredBackups returns the prefix of backups, which is sorted oldest first, that the retention
-// settings no longer cover. The newest backup is always kept.
-//
-// A gap of more than half the retention period, in which backups were missed, does not count towards
-// their age. After a jump of the clock or a long outage, one new backup would otherwise replace all.
-func expiredBackups(backups []time.Time, now time.Time, retention config.Backup, times timetable) []time.Time {
-	expired := max(0, len(backups)-retention.Keep)
-	var age time.Duration
-	for i, next := len(backups)-1, now; i >= expired && retention.KeepFor > 0; i, next = i-1, backups[i] {
-		if gap := next.Sub(backups[i]); gap <= retention.KeepFor/2 || !next.After(times.after(times.after(backups[i]))) {
-			age += gap
-		}
-		if age > retention.KeepFor && i < len(backups)-1 {
-			return backups[:i+1]
-		}
-	}
-	return backups[:expired]
 }

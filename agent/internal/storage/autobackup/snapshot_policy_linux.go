@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/archive"
-	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/internal/timeutil/hostclock"
@@ -110,7 +109,7 @@ func (c SnapshotConfig) saveIfDue(ctx context.Context, s *api.SnapshotSchedule, 
 		}
 		own = slices.CompactFunc(append(own, now.Truncate(time.Second)), time.Time.Equal)
 	}
-	for _, at := range expiredBackups(own, now, config.Backup{Keep: s.Policy.Keep, KeepFor: s.Policy.KeepFor}, times) {
+	for _, at := range expiredSnapshots(own, s.Policy, now) {
 		if err := to.Remove(ctx, archive.Snapshot{Cluster: c.Cluster.Short(), At: at}.Name()); err != nil {
 			return next, err
 		}

@@ -394,7 +394,11 @@ func (run *backupRun) postpone(ctx context.Context, v cluster.Volume, backups []
 	if run.next[v.ID] = run.expiry[v.ID]; now.Before(run.expiry[v.ID]) {
 		return nil
 	}
-	if err := run.removeExpired(ctx, v, older, newest); err != nil {
+	shrink, err := run.removeExpired(ctx, v, older, newest)
+	if shrink != nil {
+		run.report(ctx, v, cluster.VolumeBackup{Shrink: shrink})
+	}
+	if err != nil {
 		return err
 	}
 	delete(run.expiry, v.ID)
@@ -408,38 +412,77 @@ func (run *backupRun) finish(ctx context.Context, v cluster.Volume, older []arch
 	run.next[v.ID] = run.times.after(verified.At)
 	run.tracker.setDue(v.ID, run.times, verified.At, verified.At)
 	done := run.plan.result(run.archive.Location(verified.Name), verified.At, size)
-	return &done, run.removeExpired(ctx, v, older, verified)
+	var err error
+	done.Shrink, err = run.removeExpired(ctx, v, older, verified)
+	return &done, err
 }
 
-// removeExpired deletes the expired ones of the backups before a verified one. A suspect is deleted
-// once it is older than all trusted backups that are kept. The first backup after a restore deletes
-// none of the predecessors' backups, because the user may yet choose another of them.
-func (run *backupRun) removeExpired(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup) error {
+// removeExpired deletes the expired ones of the backups before a verified one, and returns the
+// change of the held backup as retain does. A suspect is deleted once it is older than the trusted
+// backup that follows the newest expired one. The first backup after a restore deletes none of the
+// predecessors' backups, because the user may yet choose another of them.
+func (run *backupRun) removeExpired(ctx context.Context, v cluster.Volume, older []archive.Backup,
+	verified archive.Backup) (shrink *cluster.BackupShrink, err error) {
 	if !run.plan.confirmed {
-		return nil
+		return nil, nil
 	}
-	if len(older) > 0 && len(run.plan.predecessors) > 0 {
-		inherited, err := run.archive.List(ctx, func(b archive.Backup) bool { return run.plan.inherits(b, v) && b.At.Before(older[0].At) })
+	defer func() {
 		if err != nil {
-			return fmt.Errorf("the backup was written, but expired ones cannot be deleted: %w", err)
+			err = fmt.Errorf("the backup was written, but expired ones cannot be deleted: %w", err)
 		}
-		older = append(inherited, older...)
+	}()
+	isInherited := func(b archive.Backup) bool { return run.plan.inherits(b, v) && b.At.Before(older[0].At) }
+	if len(older) > 0 {
+		listed, err := run.archive.List(ctx, func(b archive.Backup) bool { return b.Name == verified.Name || isInherited(b) })
+		i := slices.IndexFunc(listed, func(b archive.Backup) bool { return b.Name == verified.Name })
+		if err != nil || i < 0 { // without its size, the shrink guard cannot work
+			return nil, err
+		}
+		verified.Size = listed[i].Size
+		older = append(slices.Delete(listed, i, i+1), older...)
 	}
-	var trusted []time.Time
+	isSuspect := func(b archive.Backup) bool { return run.suspects[v.ID][b.Name] != 0 }
+	trusted := append(slices.DeleteFunc(slices.Clone(older), isSuspect), verified)
+	dated := make([]datedBackup, len(trusted))
+	for i, b := range trusted {
+		dated[i] = datedBackup{b.At, b.Size}
+	}
+	expired, shrink := run.retain(ctx, v, dated, func(i int) string { return run.archive.Location(trusted[i].Name) })
+	if len(expired) == 0 {
+		return shrink, nil
+	}
+	firstKept, isExpired := trusted[expired[len(expired)-1]+1], map[string]bool{}
+	for _, i := range expired {
+		isExpired[trusted[i].Name] = true
+	}
 	for _, b := range older {
-		if run.suspects[v.ID][b.Name] == 0 {
-			trusted = append(trusted, b.At)
+		if b.At.Before(firstKept.At) && b.Name != verified.Name && (isExpired[b.Name] || isSuspect(b)) {
+			if err := run.archive.Remove(ctx, b.Name); err != nil {
+				return shrink, err
+			}
 		}
 	}
-	trusted = append(trusted, verified.At)
-	expired := len(expiredBackups(trusted, verified.At, config.Backup{Keep: run.plan.policy.Keep, KeepFor: run.plan.policy.KeepFor}, run.times))
-	for _, b := range older {
-		if expired == 0 || !b.At.Before(trusted[expired]) {
-			break
-		}
-		if err := run.archive.Remove(ctx, b.Name); err != nil {
-			return fmt.Errorf("the backup was written, but expired ones cannot be deleted: %w", err)
-		}
+	return shrink, nil
+}
+
+// retain applies the volume's retention to its good backups, which are sorted oldest first and are
+// not empty. It returns the indexes of those to delete, and the value for [cluster.VolumeBackup.Shrink]
+// in the next report, which is nil if the servers know it. placeOf returns a backup's location.
+func (run *backupRun) retain(ctx context.Context, v cluster.Volume, backups []datedBackup,
+	placeOf func(index int) string) (expired []int, shrink *cluster.BackupShrink) {
+	var status cluster.VolumeBackup // if it is unknown, a dismissed backup is held until the next time
+	if run.recorded != nil {
+		status = *cmp.Or(run.recorded(ctx, v), &status)
 	}
-	return nil
+	newest := backups[len(backups)-1]
+	expired, held := applyRetention(backups, run.plan.policy, newest.at, status.ShrinkDismissed)
+	shrink = new(cluster.BackupShrink)
+	if held != noneHeld {
+		*shrink = cluster.BackupShrink{At: backups[held].at.UnixNano(), Place: placeOf(held), Bytes: backups[held].size,
+			NewestBytes: newest.size}
+	}
+	if known := cmp.Or(status.Shrink, new(cluster.BackupShrink)); known.At == shrink.At && known.Place == shrink.Place {
+		return expired, nil
+	}
+	return expired, shrink
 }

@@ -27,18 +27,27 @@ func policySet(app *cli.App) *cli.Command {
 		Name: "set", Short: "schedule backups of all volumes, one volume or the cluster state",
 		Long: "The command replaces the whole policy. A volume's own policy comes first, then a backup block of\n" +
 			"its node that selects it, then the default for all volumes. The first backup is made at once.\n\n" +
+			"A backup stays while any of -keep, -keep-daily, -keep-weekly and -keep-monthly covers it. The last\n" +
+			"three count only the days, weeks and months that have a backup, and -keep-for does not limit them.\n" +
+			"If a volume shrinks to less than half, its last large backup stays too, and is reported as a problem.\n\n" +
 			"Snapshots are encrypted with a passphrase. Keep a copy of it outside the cluster.",
 		Example: "cluster backup policy set -destination offsite -cron '0 3 * * *' -time-zone Europe/Berlin\n" +
 			"cluster backup policy set -volume postgres -interval 1h -keep 48\n" +
+			"cluster backup policy set -volume photos -keep-daily 7 -keep-monthly 12 -exclude thumbnails\n" +
 			"cluster backup policy set -volume cache -off\n" +
 			"cluster backup policy set -snapshots -destination offsite -passphrase-file passphrase.txt",
 		Flags: append(subjectFlags(),
 			&cli.StringFlag{Name: "destination", Usage: "write to the destination `NAME` (default with -volume: that for all volumes)"},
 			&cli.DurationFlag{Name: "interval", Usage: "make a backup every `DURATION` (default: 24h)"},
 			&cli.StringFlag{Name: "cron", Usage: "make backups at the times of the cron `EXPRESSION`"},
-			&cli.StringFlag{Name: "time-zone", Usage: "the time `ZONE` of -cron (default: UTC)"},
-			&cli.IntFlag{Name: "keep", Usage: "keep the newest `N` backups (default: 14)"},
-			&cli.DurationFlag{Name: "keep-for", Usage: "also delete backups that are older than `DURATION`, except the newest"},
+			&cli.StringFlag{Name: "time-zone", Usage: "the time `ZONE` of -cron, and of the days, weeks and months to keep (default: UTC)"},
+			&cli.IntFlag{Name: "keep", Usage: "keep the newest `N` backups (default: 14, or 1 with -keep-daily, -keep-weekly or -keep-monthly)"},
+			&cli.DurationFlag{Name: "keep-for", Usage: "limit -keep to backups that are at most `DURATION` old, and the newest"},
+			&cli.IntFlag{Name: "keep-daily", Usage: "also keep the last backup of each of `N` days"},
+			&cli.IntFlag{Name: "keep-weekly", Usage: "also keep the last backup of each of `N` weeks, which start on Monday"},
+			&cli.IntFlag{Name: "keep-monthly", Usage: "also keep the last backup of each of `N` months"},
+			&cli.StringSliceFlag{Name: "exclude",
+				Usage: "leave out the paths that match `PATTERN`, from the volume's root, such as cache or '**/*.log' (repeatable)"},
 			&cli.DurationFlag{Name: "max-pause", Usage: "fail instead of pausing tasks for longer than `DURATION` (default: 30s without space for a copy)"},
 			&cli.BoolFlag{Name: "off", Usage: "make no scheduled backups of -volume"},
 			&cli.StringFlag{Name: "passphrase-file",
@@ -46,7 +55,8 @@ func policySet(app *cli.App) *cli.Command {
 		RunWithClient: refuseEmptyName(func(c *cli.Context, client *api.Client) error {
 			p := cluster.BackupPolicy{Off: c.Bool("off"), Destination: c.String("destination"), Interval: c.Duration("interval"),
 				Cron: c.String("cron"), TimeZone: c.String("time-zone"), Keep: c.Int("keep"), KeepFor: c.Duration("keep-for"),
-				MaxPause: c.Duration("max-pause")}
+				KeepDaily: c.Int("keep-daily"), KeepWeekly: c.Int("keep-weekly"), KeepMonthly: c.Int("keep-monthly"),
+				Exclude: cluster.NewExcludePatterns(c.StringSlice("exclude")), MaxPause: c.Duration("max-pause")}
 			switch {
 			case c.IsSet("keep") && p.Keep == 0, c.IsSet("interval") && p.Interval == 0: // the API would use the defaults
 				return errors.New("set backup policy: -keep must be at least 1, and -interval at least 1m")

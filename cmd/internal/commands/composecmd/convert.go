@@ -267,11 +267,15 @@ func (p *composeProject) localPath(source string) string {
 func backupPolicyCommand(name string, p cluster.BackupPolicy) []string {
 	words := []string{"cluster", "backup", "policy", "set", "-volume", name}
 	flags := map[string]any{"off": p.Off, "destination": p.Destination, "interval": p.Interval, "cron": p.Cron,
-		"time-zone": p.TimeZone, "keep": p.Keep, "keep-for": p.KeepFor, "max-pause": p.MaxPause}
+		"time-zone": p.TimeZone, "keep": p.Keep, "keep-for": p.KeepFor, "max-pause": p.MaxPause,
+		"keep-daily": p.KeepDaily, "keep-weekly": p.KeepWeekly, "keep-monthly": p.KeepMonthly}
 	for _, flag := range slices.Sorted(maps.Keys(flags)) {
 		if !reflect.ValueOf(flags[flag]).IsZero() {
 			words = append(words, fmt.Sprintf("-%s=%v", flag, flags[flag]))
 		}
+	}
+	for _, pattern := range p.Exclude.List() {
+		words = append(words, "-exclude="+pattern)
 	}
 	return words
 }

@@ -173,3 +173,25 @@ func TestRestoredClusterSearchesAllDestinations(t *testing.T) {
 		t.Errorf("locations = %q, want %q", got, want)
 	}
 }
+
+func TestNodeThatIgnoresCalendarRulesDeletesNothing(t *testing.T) {
+	policy := &cluster.BackupPolicy{Destination: "offsite", Keep: 3, KeepFor: time.Hour, KeepMonthly: 12,
+		Exclude: cluster.NewExcludePatterns([]string{"cache"})}
+	s, v := newTestState(t, cluster.Volume{}, &cluster.BackupBlock{}, policy)
+	assigned := func() *cluster.BackupPolicy {
+		all, err := Assignments(s.Snapshot(), s, nodeA)
+		s.must(err)
+		return all[v.ID].Policy
+	}
+	if got, warnings := assigned(), Warnings(s.Snapshot(), v); !got.Equal(policy) || len(warnings) > 0 {
+		t.Errorf("a current node gets %s, with the warnings %q; want %s, and none", got, warnings, policy)
+	}
+	s.apply(&state.RegisterNode{Node: &cluster.Node{ID: nodeA, Name: "a", Attributes: map[string]string{"backup.policies": "1"}}})
+	if got := assigned(); got.Keep < 1e9 || got.KeepFor != 0 {
+		t.Errorf("a node of 0.4.0 gets %s, want no limits", got)
+	}
+	got := Warnings(s.Snapshot(), v)
+	if len(got) != 2 || !strings.Contains(got[0], "no backup of volume data expires") || !strings.Contains(got[1], "excluded paths") {
+		t.Errorf("warnings = %q, want one about the retention and one about the excluded paths", got)
+	}
+}

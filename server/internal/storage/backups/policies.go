@@ -5,6 +5,7 @@ package backups
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -82,6 +83,8 @@ func SetSnapshotPolicy(sn *state.Snapshot, sealer Sealer, req api.BackupPolicyRe
 		stored.SealedPassphrase = nil
 	case req.Policy.MaxPause != 0:
 		err = cluster.Errorf(cluster.CodeInvalid, "a snapshot pauses no tasks: remove the maximum pause")
+	case len(req.Policy.Exclude.List()) > 0:
+		err = cluster.Errorf(cluster.CodeInvalid, "a snapshot has no files to exclude: remove the patterns")
 	case req.Passphrase != "":
 		stored.SealedPassphrase, err = sealer.SealSecret(passphrasePurpose, []byte(req.Passphrase))
 	case stored.SealedPassphrase == nil:
@@ -140,6 +143,9 @@ func Assignments(sn *state.Snapshot, sealer Sealer, node cluster.ID) (api.Backup
 		if v.Failure(sn.Node(node)) != nil { // backups of damaged data must not replace good ones
 			a.Policy = &cluster.BackupPolicy{Off: true}
 		} else if p, source := PolicyOf(sn, v); source == cluster.PolicyOfVolume || source == cluster.PolicyOfCluster {
+			if n := sn.Node(node); p.HasCalendarRules() && (n == nil || !n.KnowsBackupFields05()) {
+				p.Keep, p.KeepFor = math.MaxInt32, 0 // the node would delete the monthly backups
+			}
 			a.Policy = &p
 		}
 		if a.Policy != nil && !a.Policy.Off {
@@ -159,8 +165,22 @@ func Assignments(sn *state.Snapshot, sealer Sealer, node cluster.ID) (api.Backup
 func Warnings(sn *state.Snapshot, all ...*cluster.Volume) (warnings []string) {
 	for _, v := range all {
 		n := sn.Node(v.Holder())
-		if _, source := PolicyOf(sn, v); source != "" && n != nil && !n.FollowsBackupPolicies() {
-			warnings = append(warnings, fmt.Sprintf("the policy has no effect on %s yet, because node %s runs an older version: "+
+		p, source := PolicyOf(sn, v)
+		var effects []string
+		switch {
+		case source == "" || n == nil || n.KnowsBackupFields05():
+		case !n.FollowsBackupPolicies():
+			effects = append(effects, "the policy has no effect on %s yet")
+		default:
+			if p.HasCalendarRules() {
+				effects = append(effects, "no backup of %s expires yet")
+			}
+			if len(p.Exclude.List()) > 0 {
+				effects = append(effects, "the backups of %s still include the excluded paths")
+			}
+		}
+		for _, effect := range effects {
+			warnings = append(warnings, fmt.Sprintf(effect+", because node %s runs an older version: "+
 				"upgrade it with `cluster upgrade`", describeVolume(v), n.Name))
 		}
 	}

@@ -63,6 +63,12 @@ func (m *Manager) RecordBackup(ctx context.Context, v *cluster.Volume, reported 
 	}
 	next := *v
 	next.Backup = mergeBackupStatus(v.Backup, reported)
+	if byNode && reported.Shrink != nil && m.checkFields05() == nil {
+		next.Backup.Shrink = nil
+		if reported.Shrink.At > next.Backup.ShrinkDismissed {
+			next.Backup.Shrink = reported.Shrink
+		}
+	}
 	core, ok := m.core.(interface{ StoresTypedFields() bool })
 	typed := ok && core.StoresTypedFields()
 	if typed && byNode && reported.At != 0 {
@@ -83,6 +89,14 @@ func (m *Manager) RecordBackup(ctx context.Context, v *cluster.Volume, reported 
 		m.log.Warn("cannot record which host holds a volume backup; job why shows only its path", "volume", v.Name, "err", err)
 	}
 	return done, nil
+}
+
+// checkFields05 fails while a server would drop the fields of a backup status that 0.5.0 added.
+func (m *Manager) checkFields05() error {
+	if gate, ok := m.core.(interface{ CheckSupported(state.Kind) error }); ok {
+		return gate.CheckSupported(state.KindFields05)
+	}
+	return nil
 }
 
 // updateBackupHostKeys stores the host as metadata unless the volume has it. It deletes the keys of
@@ -116,7 +130,10 @@ func (m *Manager) updateBackupHostKeys(ctx context.Context, v *cluster.Volume, h
 // successful backup.
 func mergeBackupStatus(before, reported *cluster.VolumeBackup) *cluster.VolumeBackup {
 	next := *reported
-	next.Host = nil // only RecordBackup sets it, after validation
+	next.Host, next.Shrink, next.ShrinkDismissed = nil, nil, 0 // RecordBackup validates these
+	if before != nil {
+		next.Shrink, next.ShrinkDismissed = before.Shrink, before.ShrinkDismissed
+	}
 	if next.At == 0 && before != nil {
 		next.At, next.Place, next.Bytes = before.At, before.Place, before.Bytes
 	}
