@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/filetree"
 )
 
 // The leader serves these routes through any node that can read the backups.
@@ -13,6 +14,8 @@ var (
 	VolumeBackupsList  = Route{Method: "GET", Path: "/v1/backup/volume/{volume}", Needs: ReadVolume}
 	VolumeRecover      = Route{Method: "PUT", Path: "/v1/backup/volume/{volume}/restore", Needs: WriteVolume, Kind: Write}
 	VolumeRecoveryRead = Route{Method: "GET", Path: "/v1/backup/volume/{volume}/restore", Needs: ReadVolume}
+	// VolumeRecoverFrom is VolumeRecover for a request with From or Path, which servers up to 0.4.0 would ignore.
+	VolumeRecoverFrom = Route{Method: "PUT", Path: "/v1/backup/restore/{volume}", Needs: WriteVolume, Kind: Write}
 )
 
 // VolumeRecoverRequest is the body of VolumeRecover.
@@ -23,7 +26,15 @@ type VolumeRecoverRequest struct {
 	// needs the capabilities of VolumeReplace.
 	Lost   bool
 	NodeID cluster.ID `json:",omitzero"` // that node; zero lets the servers choose
+	// From selects the backups of another volume, or of a deleted one. It needs ReadFS in that namespace.
+	From *BackupSource `json:",omitempty"`
+	// Path restores only this file or directory, like CopyToVolume: tasks may run, existing files are
+	// overwritten, and others stay. It is percent-encoded in JSON.
+	Path filetree.Name `json:",omitempty"`
 }
+
+// BackupSource names a volume that exists or is deleted.
+type BackupSource struct{ Namespace, Name string }
 
 // VolumeBackups lists the backups of a volume and its predecessors in all their destinations. With
 // servers up to 0.3.0, it is the same as StoredBackups.
@@ -38,8 +49,12 @@ func (c *Client) VolumeBackups(ctx context.Context, id cluster.ID) (*StoredBacku
 // RecoverVolume has the leader restore one of the backups that VolumeBackups lists. It waits a few
 // seconds for the result; if the operation still runs then, poll VolumeRecovery.
 func (c *Client) RecoverVolume(ctx context.Context, id cluster.ID, req VolumeRecoverRequest) (*VolumeOperation, error) {
-	out, err := put[VolumeOperation](ctx, c, VolumeRecover.URL(id.String()), Query{}, req)
-	return out, explainMissingRoute(err, "restores through other nodes")
+	route, feature := VolumeRecover, "restores through other nodes"
+	if req.From != nil || req.Path != "" {
+		route, feature = VolumeRecoverFrom, "restores of one path or into another volume"
+	}
+	out, err := put[VolumeOperation](ctx, c, route.URL(id.String()), Query{}, req)
+	return out, explainMissingRoute(err, feature)
 }
 
 // VolumeRecovery returns the current leader's latest restore of the volume, or nil. id can also be

@@ -20,8 +20,8 @@ var (
 )
 
 func storedBackupRoutes() []Route {
-	return slices.Concat(backupSettingsRoutes(), backupNodeRoutes(),
-		[]Route{StoredBackupsList, StoredBackupCreate, StoredBackupRestore, VolumeBackupsList, VolumeRecover, VolumeRecoveryRead})
+	return slices.Concat(backupSettingsRoutes(), backupNodeRoutes(), backupBrowseRoutes(),
+		[]Route{StoredBackupsList, StoredBackupCreate, StoredBackupRestore, VolumeBackupsList, VolumeRecover, VolumeRecoverFrom, VolumeRecoveryRead})
 }
 
 // StoredBackups describes a volume's backups in its node's destination.
@@ -43,7 +43,8 @@ type StoredBackup struct {
 	At        time.Time
 	Encrypted bool
 	// Location is set if the volume's node has not listed the backup. Only RecoverVolume restores it then.
-	Location string `json:",omitempty"`
+	Location string       `json:",omitempty"`
+	Origin   BackupOrigin `json:",omitempty"`
 	// Volume is the short ID of the volume that it was made of. Nodes up to 0.4.0 do not set it.
 	Volume string `json:",omitempty"`
 	// Cluster is the cluster that made it. It is set only for a backup that was found by name, and records it.

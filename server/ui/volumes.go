@@ -27,6 +27,10 @@ func (h *handler) volumeRoutes() {
 	h.pages.Handle("GET /ui/volumes/{volume}", h.pageHandler(showVolume))
 	h.pages.Handle("POST /ui/volumes/{volume}/backup", h.pageHandler(backUpVolume))
 	h.pages.Handle("POST /ui/volumes/{volume}/restore", h.pageHandler(restoreVolume))
+	for _, method := range []string{"GET", "POST"} { // POST carries the identity of an encrypted backup
+		h.pages.Handle(method+" /ui/volumes/{volume}/files", h.pageHandler(showBackupFiles))
+		h.pages.Handle(method+" /ui/volumes/{volume}/download", h.pageHandler(downloadBackupFile))
+	}
 	h.pages.Handle("POST /ui/volumes/{volume}/release", h.pageHandler(releaseVolume))
 }
 
@@ -134,6 +138,7 @@ type volumePage struct {
 	Users       []allocRow
 	UsedBy      *allocRow // an allocation that prevents a restore, or nil
 	MayChange   bool
+	MayBrowse   bool               // the files in its backups
 	Stored      *api.StoredBackups // nil if the node was not asked or did not respond
 	Error       string             // why it did not respond
 	Due         int64              // of the next scheduled backup; 0 if unknown
@@ -217,6 +222,7 @@ func showVolume(v *pageRequest) error {
 	}
 	if view.State == cluster.VolumeReady || view.Restore != nil {
 		p.MayChange, _ = v.May(ctx, api.WriteVolume, view.Namespace, "")
+		p.MayBrowse, _ = v.May(ctx, api.ReadFS, view.Namespace, "")
 		v.addStoredBackups(ctx, &p)
 	}
 	if p.Operation != nil && p.Operation.Running { // its progress causes no events

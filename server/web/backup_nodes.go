@@ -40,25 +40,37 @@ func (c archiveClient) Fill(ctx context.Context, v *cluster.Volume, from io.Read
 	if replace {
 		target += "?replace=true"
 	}
+	return c.upload(ctx, v, target, from)
+}
+
+func (c archiveClient) CopyIn(ctx context.Context, v *cluster.Volume, from io.Reader) (string, error) {
+	return c.upload(ctx, v, api.VolumeFilesWrite.URL(v.ID.String()), from)
+}
+
+func (c archiveClient) upload(ctx context.Context, v *cluster.Volume, target string, from io.Reader) (warning string, err error) {
 	result, err := decodeResponse[struct{ Warning string }](c.open(ctx, c.user, v.Holder(), http.MethodPut, target, from))
 	return result.Warning, err
 }
 
 func (c archiveClient) Test(ctx context.Context, node cluster.ID, d *api.DestinationConfig) error {
-	_, err := decodeResponse[struct{}](c.send(ctx, node, api.NodeArchiveTest, api.ArchiveRequest{Destination: d}))
+	_, err := decodeResponse[struct{}](c.Open(ctx, node, api.NodeArchiveTest, api.ArchiveRequest{Destination: d}))
 	return err
 }
 
 func (c archiveClient) List(ctx context.Context, node cluster.ID, req api.ArchiveRequest) ([]api.StoredBackup, error) {
-	return decodeResponse[[]api.StoredBackup](c.send(ctx, node, api.NodeArchiveList, req))
+	route := api.NodeArchiveList
+	if req.ByName {
+		route = api.NodeArchiveFind
+	}
+	return decodeResponse[[]api.StoredBackup](c.Open(ctx, node, route, req))
 }
 
 func (c archiveClient) Read(ctx context.Context, node cluster.ID, req api.ArchiveRequest) (io.ReadCloser, error) {
-	return c.send(ctx, node, api.NodeArchiveRead, req)
+	return c.Open(ctx, node, api.NodeArchiveRead, req)
 }
 
 func (c archiveClient) Verify(ctx context.Context, node cluster.ID, req api.ArchiveRequest, progress func(int64)) error {
-	body, err := c.send(ctx, node, api.NodeArchiveVerify, req)
+	body, err := c.Open(ctx, node, api.NodeArchiveVerify, req)
 	if err != nil {
 		return err
 	}
@@ -75,8 +87,8 @@ func (c archiveClient) Verify(ctx context.Context, node cluster.ID, req api.Arch
 	}
 }
 
-// send calls one of the routes for servers.
-func (c archiveClient) send(ctx context.Context, node cluster.ID, route api.Route, req api.ArchiveRequest) (io.ReadCloser, error) {
+// Open calls one of the routes for servers.
+func (c archiveClient) Open(ctx context.Context, node cluster.ID, route api.Route, req api.ArchiveRequest) (io.ReadCloser, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return nil, err
@@ -104,7 +116,9 @@ func (c archiveClient) open(ctx context.Context, caller Caller, node cluster.ID,
 	go func() { // ends with the response, or when from is closed
 		defer context.AfterFunc(ctx, func() { to.CloseWithError(fmt.Errorf("no response: %w", context.Cause(ctx))) })()
 		defer func() {
-			if reason := recover(); reason != nil { // how handlers abort a response
+			if reason := recover(); reason == http.ErrAbortHandler { // how handlers abort a response
+				to.CloseWithError(fmt.Errorf("node %s aborted the transfer", node.Short()))
+			} else if reason != nil {
 				to.CloseWithError(fmt.Errorf("node %s aborted the transfer: %v", node.Short(), reason))
 			}
 		}()
@@ -118,6 +132,9 @@ func (c archiveClient) open(ctx context.Context, caller Caller, node cluster.ID,
 		defer from.Close()
 		text, _ := io.ReadAll(io.LimitReader(content, api.MaxBody)) // a partial message is better than none
 		message := string(bytes.TrimSpace(text))
+		if message == "" && w.status == http.StatusNotFound { // how a server responds to an unknown route
+			return nil, cluster.ErrorUnknownRoute.Errorf(cluster.CodeNotFound, "404 page not found")
+		}
 		return nil, cluster.ResponseReason(w.header, message).Errorf(cluster.Code(w.header.Get(cluster.HeaderError)), "%s", message)
 	}
 	return struct {

@@ -27,7 +27,7 @@ type storageHandler struct {
 
 func (h *storageHandler) endpoints() map[api.Route]endpoint {
 	return mergeEndpoints(h.volumeEndpoints(), h.volumeMoveEndpoints(), h.replicaEndpoints(), h.sharedVolumeEndpoints(),
-		h.storageClassEndpoints(), h.storedBackupEndpoints(), h.backupSettingsEndpoints())
+		h.storageClassEndpoints(), h.storedBackupEndpoints(), h.backupBrowseEndpoints(), h.backupSettingsEndpoints())
 }
 
 func (h *storageHandler) volumeEndpoints() map[api.Route]endpoint {
@@ -244,7 +244,8 @@ func (h *storageHandler) deleteVolume(r *request) (writeResult, error) {
 		return writeResult{}, err
 	}
 	r.auditObject(v.Namespace, v.Name)
-	index, err := h.volumes.Delete(r.Context(), v, force, r.requestID())
+	projects := volumes.ProjectsByVolume(h.Core.Snapshot(), h.variables.keys.Open, v.Namespace)[v.Name]
+	index, err := h.volumes.Delete(r.Context(), v, force, r.requestID(), projects...)
 	return writeResult{value: struct{}{}, index: index}, err
 }
 

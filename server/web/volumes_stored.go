@@ -3,6 +3,7 @@
 package web
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -17,6 +18,7 @@ func (h *storageHandler) storedBackupEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.VolumeBackupsList:   {read: h.listVolumeBackups},
 		api.VolumeRecover:       {write: h.withVolume(h.recoverVolume), audit: "restore volume"},
+		api.VolumeRecoverFrom:   {write: h.withVolume(h.recoverVolume), audit: "restore volume"},
 		api.VolumeRecoveryRead:  {read: h.readVolumeRecovery},
 		api.NodeArchiveTest:     {node: h.nodeOfQuery},
 		api.NodeArchiveList:     {node: h.nodeOfQuery},
@@ -67,6 +69,17 @@ func (h *storageHandler) recoverVolume(r *request, v *cluster.Volume) (writeResu
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, `read request: expected {"Backup": "…", "Lost": true, "Identity": "…"}`)
 	}
 	r.auditObject(v.Namespace, fmt.Sprintf("%s from %.200s", v.Name, req.Backup))
+	if req.Path != "" {
+		r.auditObject(v.Namespace, fmt.Sprintf("%s:%.200q from %.200s", v.Name, req.Path, req.Backup))
+	}
+	source := cmp.Or(req.From, &api.BackupSource{Namespace: v.Namespace})
+	search, err := h.backupSearch(r, source.Namespace, source.Name)
+	if err == nil && req.From != nil {
+		err = h.requireCapability(r, api.ReadFS, acl.Resource{Namespace: source.Namespace})
+	}
+	if req.Operator = search.Operator; err != nil {
+		return writeResult{}, err
+	}
 	if req.Lost {
 		r.auditAction("restore lost volume")
 		for _, needs := range []api.Capability{api.VolumeReplace.Needs, api.CreateVolume} {

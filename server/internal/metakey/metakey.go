@@ -56,8 +56,9 @@ const (
 	HostHandovers   = "ingress/handovers"    // []api.Handover
 	TypedFields     = "typed-fields"         // exists once the leader may store typed fields
 
-	DestinationPrefix = "backups/destinations/" // + the name of a backup destination
-	BackupPolicies    = "backups/policies"      // the cluster-wide backup policies
+	DestinationPrefix   = "backups/destinations/" // + the name of a backup destination
+	BackupPolicies      = "backups/policies"      // the cluster-wide backup policies
+	DeletedVolumePrefix = "backups/deleted/"      // + namespace/ID: backups.DeletedVolume
 
 	ClassPrefix            = "storage/classes/"     // + the name of a storage class
 	DefaultClass           = "storage/default"      // the default storage class
@@ -131,8 +132,9 @@ var keptOnRestore = map[string]bool{
 	HostHandovers:   false,
 	TypedFields:     true,
 
-	DestinationPrefix: true, // a restore keeps the volumes, whose policies name them
-	BackupPolicies:    true,
+	DestinationPrefix:   true, // a restore keeps the volumes, whose policies name them
+	BackupPolicies:      true,
+	DeletedVolumePrefix: true, // their backups are still stored
 
 	ClassPrefix:            true, // likewise
 	DefaultClass:           true,

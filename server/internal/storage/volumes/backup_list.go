@@ -31,6 +31,10 @@ type ArchiveClient interface {
 	Verify(ctx context.Context, node cluster.ID, req api.ArchiveRequest, progress func(int64)) error
 	// Read opens a backup, decrypted and decompressed. The caller closes it.
 	Read(ctx context.Context, node cluster.ID, req api.ArchiveRequest) (io.ReadCloser, error)
+	// Open calls api.NodeArchiveFiles or api.NodeArchiveExtract. The caller closes the response.
+	Open(ctx context.Context, node cluster.ID, route api.Route, req api.ArchiveRequest) (io.ReadCloser, error)
+	// CopyIn extracts a tar archive over a volume's content. A truncated archive changes nothing.
+	CopyIn(ctx context.Context, v *cluster.Volume, from io.Reader) (warning string, err error)
 	// Fill restores a volume on its node. After an error, the volume is unchanged.
 	Fill(ctx context.Context, v *cluster.Volume, from io.Reader, replace bool) (warning string, err error)
 }
@@ -40,13 +44,15 @@ const listTimeout = 12 * time.Second
 
 // listing is the response of one reader.
 type listing struct {
-	reader backups.Reader
-	found  []api.StoredBackup
-	err    error
+	reader  backups.Reader
+	request api.ArchiveRequest
+	found   []api.StoredBackup
+	err     error
 }
 
-// listLocations asks all readers of the locations at once, and returns their responses in order.
-func listLocations(ctx context.Context, sn *state.Snapshot, client ArchiveClient, v *cluster.Volume, locations []string) (all []*listing) {
+// list asks all readers of the locations at once, and returns their responses in order. A volume without
+// an ID is searched by name.
+func (s Search) list(ctx context.Context, sn *state.Snapshot, v *cluster.Volume, locations []string) (all []*listing) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	var requests sync.WaitGroup
@@ -60,13 +66,11 @@ func listLocations(ctx context.Context, sn *state.Snapshot, client ArchiveClient
 			l := &listing{reader: reader}
 			all = append(all, l)
 			requests.Go(func() {
-				var req api.ArchiveRequest
-				if req, l.err = reader.Request(sn, client, v); l.err == nil {
-					l.found, l.err = client.List(ctx, reader.Node, req)
+				if l.request, l.err = reader.Request(sn, s.Client, v); l.err == nil {
+					l.request.ByName, l.request.Operator = v.ID.IsZero(), s.Operator
+					l.found, l.err = s.Client.List(ctx, reader.Node, l.request)
 				}
-				if l.err != nil && !reader.Node.IsZero() {
-					l.err = fmt.Errorf("node %s: %w", replicas.NodeName(sn, reader.Node), l.err)
-				}
+				l.err = onNode(sn, reader.Node, l.err)
 			})
 		}
 	}
@@ -92,7 +96,7 @@ func (m *Manager) ListBackups(ctx context.Context, client ArchiveClient, v *clus
 			}
 		})
 	}
-	listings := listLocations(ctx, sn, client, v, backups.Locations(sn, v))
+	listings := Search{Client: client}.list(ctx, sn, v, backups.Locations(sn, v))
 	holder.Wait()
 	mergeListings(stored, listings)
 	if p, _ := backups.PolicyOf(sn, v); !p.Off && v.Lost(sn.Node(v.Holder())) {

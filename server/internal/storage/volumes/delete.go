@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/internal/storage/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
 // Delete deletes a volume and its data. With force, the node is not contacted and keeps the data as
-// an old copy. requestID identifies retries of the request, and may be empty.
-func (m *Manager) Delete(ctx context.Context, v *cluster.Volume, force bool, requestID string) (index uint64, err error) {
+// an old copy. requestID identifies retries of the request, and may be empty. projects are
+// remembered with the volume's backups.
+func (m *Manager) Delete(ctx context.Context, v *cluster.Volume, force bool, requestID string, projects ...string) (index uint64, err error) {
 	if sn := m.core.Snapshot(); force && usersOnlyWait(sn, v) {
 		if err := m.markUsersLost(ctx, sn, v); err != nil {
 			return 0, err
@@ -30,11 +32,31 @@ func (m *Manager) Delete(ctx context.Context, v *cluster.Volume, force bool, req
 	default:
 		err = m.removeVolumeData(ctx, v)
 	}
+	if err == nil {
+		err = m.recordDeletion(ctx, v, projects)
+	}
 	if err != nil {
 		return 0, err
 	}
 	result, err := m.core.Apply(ctx, &state.DeleteVolume{At: time.Now().UnixNano(), RequestID: requestID, ID: v.ID})
 	return result.Index, err
+}
+
+// recordDeletion remembers where the volume's backups are. While a server is too old for that, they can be
+// found only by name.
+func (m *Manager) recordDeletion(ctx context.Context, v *cluster.Volume, projects []string) error {
+	gate, gated := m.core.(interface{ CheckSupported(state.Kind) error })
+	if gated && gate.CheckSupported(state.KindFields05) != nil {
+		return nil
+	}
+	m.deletionMu.Lock()
+	defer m.deletionMu.Unlock()
+	now := time.Now()
+	swaps, err := backups.RecordDeletion(m.core.Snapshot(), v, projects, now)
+	if err == nil && len(swaps) > 0 {
+		_, err = m.core.Apply(ctx, &state.SwapMeta{At: now.UnixNano(), Swaps: swaps})
+	}
+	return err
 }
 
 // checkDelete refuses to delete a volume that is in use or, without force, being moved.

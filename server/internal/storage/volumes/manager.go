@@ -51,6 +51,7 @@ type Manager struct {
 	log   *slog.Logger
 
 	placementMu sync.Mutex // serializes placements, so that each sees the previous ones
+	deletionMu  sync.Mutex // serializes the records of deletions, which displace each other
 
 	recoveriesMu sync.Mutex
 	recoveries   []*recovery // oldest first

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/backupstream"
 	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/backups"
@@ -34,6 +35,7 @@ type RecoverRequest struct {
 	api.VolumeRecoverRequest
 	Volume    *cluster.Volume
 	Client    ArchiveClient
+	Operator  bool                    // see api.ArchiveRequest
 	MaySubmit func(*cluster.Job) bool // see Repin
 }
 
@@ -101,6 +103,8 @@ func checkRecover(sn *state.Snapshot, req RecoverRequest) (err error) {
 	switch v := req.Volume; {
 	case req.Lost && req.Replace, !req.Lost && !req.NodeID.IsZero():
 		err = cluster.Errorf(cluster.CodeInvalid, "Lost cannot be combined with Replace, and NodeID needs Lost")
+	case req.Lost && (req.From != nil || req.Path != ""):
+		err = cluster.Errorf(cluster.CodeInvalid, "Lost cannot be combined with From or Path")
 	case req.Lost && replacesInPlace(sn, v, req.NodeID):
 	case req.Lost:
 		_, _, err = planReplacement(sn, v, req.NodeID, newID())
@@ -128,7 +132,10 @@ func (m *Manager) startRecovery(req RecoverRequest) (*recovery, error) {
 	go func() { // ends with the restore, at the latest when that stalls
 		defer close(r.done)
 		if err := m.runRecovery(req, r); err != nil {
-			r.err = fmt.Errorf("restore volume %q: %w", v.Name, err)
+			r.err = err
+			if prefix := fmt.Sprintf("restore volume %q: ", v.Name); !strings.HasPrefix(err.Error(), prefix) { // a node adds it too
+				r.err = fmt.Errorf("%s%w", prefix, err)
+			}
 		}
 		r.update(func(op *api.VolumeOperation) {
 			if op.Finished = time.Now(); r.err != nil {
@@ -149,8 +156,13 @@ func (m *Manager) runRecovery(req RecoverRequest, r *recovery) error {
 		stall.Reset(recoveryStallTimeout)
 		r.update(func(op *api.VolumeOperation) { op.Bytes = total })
 	}
-	found, err := findBackup(ctx, m.core.Snapshot(), req)
+	sources, err := findBackup(ctx, m.core.Snapshot(), req)
+	if err == nil && req.Path != "" {
+		err = restorePath(ctx, m.core.Snapshot(), req, sources, r, progress)
+		return cmp.Or(context.Cause(ctx), err)
+	}
 	if err == nil && req.Lost {
+		found := sources[0]
 		err = req.Client.Verify(ctx, found.node, found.request, progress)
 		if err != nil && found.previous != "" && cluster.ReasonOf(err) != cluster.ErrorIdentityRequired {
 			err = fmt.Errorf("%w: to restore the previous backup instead, add its name, %s", err, found.previous)
@@ -165,7 +177,7 @@ func (m *Manager) runRecovery(req RecoverRequest, r *recovery) error {
 			return err
 		}
 	}
-	from, err := req.Client.Read(ctx, found.node, found.request)
+	from, err := req.Client.Read(ctx, sources[0].node, sources[0].request)
 	if err == nil {
 		defer from.Close()
 		var warning string
@@ -194,28 +206,47 @@ func (m *Manager) replaceForRecovery(ctx context.Context, req RecoverRequest, r 
 	return done.Volume, nil
 }
 
-// backupSource is a node that has a backup, and the request that reads it there.
-type backupSource struct {
-	node     cluster.ID
-	request  api.ArchiveRequest
-	previous string // the name of the next older backup in that location, or ""
+func findBackup(ctx context.Context, sn *state.Snapshot, req RecoverRequest) ([]backupSource, error) {
+	search := Search{Client: req.Client, Operator: req.Operator}
+	read := api.BackupReadRequest{Backup: req.Backup, Path: req.Path, Identity: req.Identity}
+	if req.From == nil {
+		return sourcesIn(search.list(ctx, sn, req.Volume, backups.Locations(sn, req.Volume)), read)
+	}
+	search.Namespace, search.Name = req.From.Namespace, req.From.Name
+	return search.find(ctx, sn, read)
 }
 
-func findBackup(ctx context.Context, sn *state.Snapshot, req RecoverRequest) (source backupSource, err error) {
-	for _, l := range listLocations(ctx, sn, req.Client, req.Volume, backups.Locations(sn, req.Volume)) {
-		i := slices.IndexFunc(l.found, func(b api.StoredBackup) bool { return b.Name == req.Backup })
-		if i < 0 {
-			continue
-		}
-		if source.node = l.reader.Node; i+1 < len(l.found) {
-			source.previous = l.found[i+1].Name
-		}
-		source.request, err = l.reader.Request(sn, req.Client, req.Volume)
-		source.request.Backup, source.request.Identity = req.Backup, req.Identity
-		return source, err
+// restorePath copies one path of a backup over the volume's content. The volume's node applies the archive
+// only once it is complete, and it is complete only if the backup is intact.
+func restorePath(ctx context.Context, sn *state.Snapshot, req RecoverRequest, sources []backupSource, r *recovery, progress func(int64)) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	body, err := openPath(ctx, sn, req.Client, api.NodeArchiveExtract, sources)
+	if err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	return source, cluster.Errorf(cluster.CodeNotFound,
-		"it has no stored backup %.200q: `cluster volume backups` lists them", req.Backup)
+	defer body.Close()
+	result := backupstream.NewReader(body, progress)
+	from, to := io.Pipe()
+	var warning string
+	var upload sync.WaitGroup
+	upload.Go(func() {
+		defer from.Close()
+		var err error
+		if warning, err = req.Client.CopyIn(ctx, req.Volume, from); err != nil {
+			cancel(err)
+		}
+	})
+	if _, err = io.Copy(to, result); err == io.ErrClosedPipe { // the node has failed, or has seen the end marker
+		_, err = io.Copy(io.Discard, result)
+	}
+	if err != nil {
+		cancel(err)
+	}
+	to.CloseWithError(err)
+	upload.Wait()
+	r.update(func(op *api.VolumeOperation) { op.Warning = strings.Trim(result.Warning+"; "+warning, "; ") })
+	return context.Cause(ctx)
 }
 
 // progressReader reports the number of bytes read so far.
@@ -228,6 +259,8 @@ type progressReader struct {
 func (r *progressReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
 	r.total += int64(n)
-	r.progress(r.total)
+	if r.progress(r.total); err != nil && err != io.EOF { // the node cannot send its reason in this stream
+		err = fmt.Errorf("%w: if the backup is damaged, `cluster backup files` reports that", err)
+	}
 	return n, err
 }
