@@ -1,4 +1,4 @@
-// Package agekeys reads the age public keys that backups are encrypted to from the command line.
+// Package agekeys reads the age keys of encrypted backups from the command line.
 package agekeys
 
 import (

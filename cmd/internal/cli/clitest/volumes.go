@@ -72,7 +72,8 @@ func (f *Cluster) volumeRoutes() map[api.Route]func(string, url.Values, []byte) 
 			f.Volumes = append(f.Volumes[:i:i], f.Volumes[i+1:]...)
 			return nil, nil
 		},
-		api.VolumeClaimsList: func(string, url.Values, []byte) (any, error) { return claims, nil },
+		api.DeletedBackupsList: func(string, url.Values, []byte) (any, error) { return api.StoredBackups{}, nil },
+		api.VolumeClaimsList:   func(string, url.Values, []byte) (any, error) { return claims, nil },
 		api.VolumeClaimDelete: func(string, url.Values, []byte) (any, error) {
 			claims = claims[:0]
 			return nil, nil

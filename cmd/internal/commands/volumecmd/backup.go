@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/cmd/internal/storedbackup"
 	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
@@ -41,7 +42,7 @@ func volumeBackup(app *cli.App) *cli.Command {
 			"With -recipient, it is encrypted with age, its name ends in .age, and a .sha256 file beside it\n" +
 			"has its checksum. `age -d` and `tar` open it.\n" + bucketHelp,
 		Example: "cluster volume backup postgres\ncluster volume backup postgres /mnt/backup\ncluster volume backup postgres s3://backups/cluster/\ncluster volume backup -recipients-file keys.txt postgres /mnt/backup\ncluster volume backup -stored postgres\ncluster volume backup postgres - | ssh nas 'cat > postgres.tar'",
-		Flags:   append(agekeys.RecipientFlags(), maxPauseFlag(), &cli.BoolFlag{Name: "stored", Usage: "have the volume's node write the backup to the volume's destination"}, cli.JSONFlag(), cli.TemplateFlag()),
+		Flags:   append(agekeys.RecipientFlags(), storedbackup.MaxPauseFlag(), &cli.BoolFlag{Name: "stored", Usage: "have the volume's node write the backup to the volume's destination"}, cli.JSONFlag(), cli.TemplateFlag()),
 		Run: func(c *cli.Context) error {
 			if c.Bool("stored") {
 				return backUpOnNode(c)
@@ -54,7 +55,7 @@ func volumeBackup(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			warnUnpausedWriters(c, v)
+			storedbackup.WarnUnpausedWriters(c, v)
 			if c.Args().Get(1) == "-" {
 				return streamVolume(c, client, v, recipients)
 			}
@@ -91,27 +92,6 @@ func volumeBackup(app *cli.App) *cli.Command {
 			return nil
 		},
 	})
-}
-
-// warnUnpausedWriters warns if other nodes write to a shared volume while its node backs it up.
-func warnUnpausedWriters(c *cli.Context, v *cluster.Volume) {
-	if v.Sharing == nil {
-		return
-	}
-	var others []string
-	for _, claim := range v.Sharing.Claims {
-		if claim.Mode == cluster.ClaimMultiNode && claim.NodeID != v.NodeID {
-			others = append(others, claim.NodeName)
-		}
-	}
-	if len(others) > 0 {
-		c.Out.Warn("a backup pauses the writers on only one node, and those on %s keep running: for a consistent backup, stop their jobs", strings.Join(others, ", "))
-	}
-}
-
-func maxPauseFlag() cli.Flag {
-	return &cli.DurationFlag{Name: "max-pause", Usage: "fail instead of pausing tasks for longer than `DURATION`",
-		DefaultText: "30s if the node has no space for a copy"}
 }
 
 // findVolume returns an API client and the volume with the given name or ID prefix.
@@ -244,7 +224,7 @@ func volumeRestore(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "replace", Usage: "replace the volume's current content"},
 			&cli.BoolFlag{Name: "stored", Usage: "have the cluster read the backup from the volume's destination"},
 			&cli.BoolFlag{Name: "lost", Usage: "abandon the volume on its failed node or disk, and restore it on another node"},
-			&cli.BoolFlag{Name: "yes", Usage: "do not ask for confirmation of -lost"}, identityFlag(), cli.JSONFlag(), cli.TemplateFlag()},
+			&cli.BoolFlag{Name: "yes", Usage: "do not ask for confirmation of -lost"}, agekeys.IdentityFlag(), cli.JSONFlag(), cli.TemplateFlag()},
 		Run: restoreVolume,
 	})
 }
@@ -260,7 +240,7 @@ func restoreVolume(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	ids, err := identities(c, c.Args().Get(1))
+	ids, err := agekeys.Identities(c, c.Args().Get(1))
 	if err != nil {
 		return err
 	}
@@ -274,14 +254,14 @@ func restoreVolume(c *cli.Context) error {
 	}
 	from, shown, err := openBackup(c, client, c.Args().Get(1), v, ids)
 	if cluster.ReasonOf(err) == cluster.ErrorIdentityRequired && !isStream(c.Args().Get(1)) {
-		if asked, promptErr := promptIdentity(c, &ids); promptErr != nil {
+		if asked, promptErr := agekeys.PromptIdentity(c, &ids); promptErr != nil {
 			return promptErr
 		} else if asked {
 			from, shown, err = openBackup(c, client, shown, v, ids)
 		}
 	}
 	if err != nil {
-		return withIdentityHint(err)
+		return agekeys.WithIdentityHint(err)
 	}
 	defer func() { from.Close() }()
 	content := bufio.NewReader(from)

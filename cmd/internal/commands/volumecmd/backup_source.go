@@ -8,11 +8,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/storedbackup"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -43,19 +43,12 @@ func openBackup(c *cli.Context, client *api.Client, input string, v *cluster.Vol
 		if name, err = chooseBackup(c, client, slices.Clone(backups), volumeName, v); err != nil {
 			return nil, "", fmt.Errorf("find backup in %s: %w", location, err)
 		}
-		if len(backups) > 1 && slices.ContainsFunc(backups, func(b archive.Backup) bool { return b.Name == name && isFromTheFuture(c, b.At) }) {
-			return nil, "", fmt.Errorf("find backup in %s: %w", location, errFutureBackup(name))
+		if len(backups) > 1 && slices.ContainsFunc(backups, func(b archive.Backup) bool { return b.Name == name && storedbackup.IsFromTheFuture(b.At, c.App.Now()) }) {
+			return nil, "", fmt.Errorf("find backup in %s: %w", location, storedbackup.FutureBackupError(name))
 		}
 	}
 	from, err = at.ReadEncrypted(c.Ctx(), name, ids)
 	return from, at.Location(name), err
-}
-
-// isFromTheFuture reports whether a backup's date is from a clock that was far ahead.
-func isFromTheFuture(c *cli.Context, at time.Time) bool { return at.Sub(c.App.Now()) > 24*time.Hour }
-
-func errFutureBackup(name string) error {
-	return fmt.Errorf("backup %s is dated in the future, so another may be newer: specify the one to restore", name)
 }
 
 // chooseBackup returns the file name of v's latest backup. If v is nil or has none, it chooses

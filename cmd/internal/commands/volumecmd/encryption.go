@@ -6,73 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/agekeys"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/server/api"
 )
-
-func identityFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "identity", Aliases: []string{"i"}, Usage: "decrypt with the age identity in `FILE`, or - for standard input (repeatable)"}
-}
-
-// identities returns the keys that identityFlag selects. backup is the argument that they are for.
-func identities(c *cli.Context, backup string) (ids archive.Identities, err error) {
-	if backup == "-" && slices.Contains(c.StringSlice("identity"), "-") {
-		return ids, errors.New("read identity: the backup and the identity cannot both come from standard input: put one of them in a file")
-	}
-	for _, name := range c.StringSlice("identity") {
-		if strings.Contains(name, "AGE-SECRET-KEY-") {
-			return ids, errors.New("read identity: -identity takes a file, not the key itself: put the key in a file, or pass it on standard input with -identity -")
-		}
-		text, shown, err := cli.ReadFile(c, name)
-		if err != nil {
-			return ids, fmt.Errorf("read identity: %w", err)
-		}
-		var ask func() (string, error)
-		if _, terminal := c.App.Terminal(); terminal && backup != "-" && name != "-" {
-			ask = func() (string, error) { return c.PromptPassphrase("Passphrase of " + shown + " (input is hidden): ") }
-		}
-		if err := ids.Add(text, ask); err != nil {
-			return ids, fmt.Errorf("read identity: %s: %w", shown, err)
-		}
-	}
-	return ids, nil
-}
-
-// promptIdentity asks for the key of an encrypted backup, if there is a terminal and no -identity.
-func promptIdentity(c *cli.Context, ids *archive.Identities) (asked bool, err error) {
-	if c.IsSet("identity") || !c.StdinIsTerminal() {
-		return false, nil
-	}
-	answer, err := c.PromptSecret("The backup is encrypted. Enter its age identity (AGE-SECRET-KEY-1…) or key file (input is hidden): ")
-	if err != nil {
-		return true, fmt.Errorf("read identity: %w", err)
-	}
-	text, err := os.ReadFile(strings.TrimSpace(answer))
-	if err != nil { // the error would quote a key
-		text = []byte(answer)
-	}
-	if err := ids.Add(text, func() (string, error) { return c.PromptPassphrase("Its passphrase (input is hidden): ") }); err != nil {
-		return true, fmt.Errorf("read identity: %w", err)
-	}
-	return true, nil
-}
-
-// withIdentityHint adds the remedy to an error that a missing or wrong identity causes.
-func withIdentityHint(err error) error {
-	if cluster.ReasonOf(err) == cluster.ErrorIdentityRequired {
-		return fmt.Errorf("%w: pass its file with -identity FILE", err)
-	}
-	return err
-}
 
 // streamVolume writes the volume's content to standard output, encrypted if there are recipients.
 func streamVolume(c *cli.Context, client *api.Client, v *cluster.Volume, recipients archive.Recipients) error {
@@ -102,14 +46,14 @@ func volumeVerify(app *cli.App) *cli.Command {
 		Long: "The whole backup is read. An encrypted backup is compared with the .sha256 file beside it, which\n" +
 			"needs no private key. With -identity, it is decrypted instead, which also tests that key.\n" + bucketHelp,
 		Example: "cluster volume verify /mnt/backup/postgres.tar.zst.age\ncluster volume verify -identity key.txt s3://backups/postgres.tar.zst.age",
-		Flags:   []cli.Flag{identityFlag(), cli.JSONFlag(), cli.TemplateFlag()},
+		Flags:   []cli.Flag{agekeys.IdentityFlag(), cli.JSONFlag(), cli.TemplateFlag()},
 		Run: func(c *cli.Context) error {
 			result, err := verifyStoredBackup(c, c.Args().First())
 			switch {
 			case errors.Is(err, archive.ErrNoChecksum):
 				return fmt.Errorf("%w: pass that with -identity FILE", err)
 			case err != nil:
-				return withIdentityHint(err)
+				return agekeys.WithIdentityHint(err)
 			case c.WantsStructured():
 				return c.PrintStructured(result)
 			case result.ChecksumOnly:
@@ -130,7 +74,7 @@ func verifyStoredBackup(c *cli.Context, input string) (result verifiedBackup, er
 	if name == "" {
 		return result, fmt.Errorf("verify backup: %q is a directory or bucket: specify one backup file", cli.TruncateInput(input))
 	}
-	ids, err := identities(c, input)
+	ids, err := agekeys.Identities(c, input)
 	if err != nil {
 		return result, err
 	}

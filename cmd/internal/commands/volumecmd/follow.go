@@ -1,77 +1,21 @@
-// This file follows an operation that runs in the cluster: a move, a change of the replicas, or a
-// stored backup or restore.
+// This file follows an operation whose state is in a volume: a move, or a change of the replicas.
 
 package volumecmd
 
 import (
-	"cmp"
-	"time"
-
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/transfer"
-	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
-// pollInterval is the time between reads of an operation's state.
-const pollInterval = 500 * time.Millisecond
-
-// operationStatus is what the user sees of an operation. Each text may be empty.
-type operationStatus struct {
-	done      bool
-	phase     string   // printed when it changes
-	warnings  []string // each is printed once
-	copied    cluster.VolumeProgress
-	continues string // the warning if the command ends before the operation
-}
-
-// follow polls an operation, starting from a state, until inspect reports that it is done or has
-// failed. It outlasts an agent restart, an election and a lost node, and repeats only read. label is
-// that of the progress bar.
-func follow[State any](c *cli.Context, label string, state State, read func() (State, error),
-	inspect func(State) (operationStatus, error)) (State, error) {
-	bar := transfer.NewProgressBar(c, label)
-	defer bar.Clear()
-	lastPhase, warned := "", map[string]bool{}
-	for pause := time.Duration(0); ; pause = pollInterval {
-		status, err := inspect(state)
-		if status.phase != "" && status.phase != lastPhase && !c.WantsStructured() {
-			bar.Clear()
-			c.Out.Line("%s: %s", c.Out.Clock(), status.phase)
-			lastPhase = status.phase
-		}
-		for _, warning := range status.warnings {
-			if !warned[warning] && c.Ctx().Err() == nil { // an interrupt makes the requests of inspect fail
-				bar.Clear()
-				c.Out.Warn("%s", warning)
-				warned[warning] = true
-			}
-		}
-		if status.done || err != nil {
-			return state, err
-		}
-		if status.copied != (cluster.VolumeProgress{}) {
-			bar.Update(status.copied.Bytes, status.copied.Doing)
-		}
-		timeutil.Sleep(c.Ctx(), pause)
-		if state, err = cli.RetryUnavailable(c.Ctx(), read); err != nil {
-			bar.Clear()
-			if status.continues != "" && cluster.CodeOf(err) != cluster.CodeNotFound {
-				c.Out.Warn("%s", status.continues)
-			}
-			return state, cmp.Or(c.Ctx().Err(), err)
-		}
-	}
-}
-
 // followVolume follows an operation whose state is in the volume. With -detach, it returns v.
 func followVolume(c *cli.Context, client *api.Client, v *cluster.Volume,
-	inspect func(*cluster.Volume) (operationStatus, error)) (*cluster.Volume, error) {
+	inspect func(*cluster.Volume) (transfer.OperationStatus, error)) (*cluster.Volume, error) {
 	if c.Bool("detach") {
 		return v, nil
 	}
-	return follow(c, "copied", v, volumeReader(c, client, v), inspect)
+	return transfer.Follow(c, "copied", v, volumeReader(c, client, v), inspect)
 }
 
 func volumeReader(c *cli.Context, client *api.Client, v *cluster.Volume) func() (*cluster.Volume, error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
+	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -79,9 +80,9 @@ func moveToNode(c *cli.Context, client *api.Client, v *cluster.Volume, to cluste
 	case resp.Volume.Replication != nil:
 		return awaitReplicatedMove(c, client, resp.Volume, to)
 	}
-	return followVolume(c, client, resp.Volume, func(v *cluster.Volume) (operationStatus, error) {
+	return followVolume(c, client, resp.Volume, func(v *cluster.Volume) (transfer.OperationStatus, error) {
 		if v.Move == nil {
-			return operationStatus{done: true}, checkMoved(c, client, v, to)
+			return transfer.OperationStatus{Done: true}, checkMoved(c, client, v, to)
 		}
 		copied, err := client.VolumeProgress(c.Ctx(), v.ID)
 		fault := copied.Fault + oldNodeHint(copied.Fault)
@@ -128,12 +129,12 @@ func checkMoved(c *cli.Context, client *api.Client, v *cluster.Volume, to cluste
 }
 
 // moveStatus describes a move to a node or a class that is copying. fault is what delays it, or "".
-func moveStatus(v *cluster.Volume, copied cluster.VolumeProgress, fault string) operationStatus {
+func moveStatus(v *cluster.Volume, copied cluster.VolumeProgress, fault string) transfer.OperationStatus {
 	cancel := volumeCommand("move -cancel", v)
-	status := operationStatus{copied: copied}
-	status.continues = fmt.Sprintf("the move continues in the background; to cancel it, run `%s`", cancel)
+	status := transfer.OperationStatus{Copied: copied}
+	status.Continues = fmt.Sprintf("the move continues in the background; to cancel it, run `%s`", cancel)
 	if fault != "" {
-		status.warnings = []string{fmt.Sprintf("%s: retrying; to cancel the move, run `%s`", fault, cancel)}
+		status.Warnings = []string{fmt.Sprintf("%s: retrying; to cancel the move, run `%s`", fault, cancel)}
 	}
 	return status
 }

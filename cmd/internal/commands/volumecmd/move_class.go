@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/cli/specfile"
+	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
@@ -195,10 +196,10 @@ func copyToClass(c *cli.Context, client *api.Client, v *cluster.Volume, class st
 
 // followClassMove waits until a move is done or canceled, and its unused copy is removed or cannot be.
 func followClassMove(c *cli.Context, client *api.Client, v *cluster.Volume) (*cluster.Volume, error) {
-	return followVolume(c, client, v, func(v *cluster.Volume) (status operationStatus, _ error) {
+	return followVolume(c, client, v, func(v *cluster.Volume) (status transfer.OperationStatus, _ error) {
 		move := v.ClassMove
 		if move == nil {
-			return operationStatus{done: true}, nil
+			return transfer.OperationStatus{Done: true}, nil
 		}
 		fault := move.Fault
 		if isNodeDown(c, client, v.NodeID) {
@@ -207,10 +208,10 @@ func followClassMove(c *cli.Context, client *api.Client, v *cluster.Volume) (*cl
 		if move.Active() {
 			copied, _ := client.VolumeProgress(c.Ctx(), v.ID) // only for display
 			status = moveStatus(v, copied, fault)
-			status.phase = fmt.Sprintf("volume %q is %s", v.Name, volumestatus.Move(move))
+			status.Phase = fmt.Sprintf("volume %q is %s", v.Name, volumestatus.Move(move))
 		} else if fault != "" {
 			const warning = "the unused directory %s in class %s is not removed yet, which is retried: %s"
-			status.done, status.warnings = true, []string{fmt.Sprintf(warning, move.Directory, move.Class, fault)}
+			status.Done, status.Warnings = true, []string{fmt.Sprintf(warning, move.Directory, move.Class, fault)}
 		}
 		return status, nil
 	})

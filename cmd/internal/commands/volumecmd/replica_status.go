@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
@@ -75,17 +76,17 @@ func isNodeDown(c *cli.Context, client *api.Client, id cluster.ID) bool {
 // followReplicas waits until done reports true or the volume is local. It fails on a permanent fault.
 func followReplicas(c *cli.Context, client *api.Client, response *cluster.Volume,
 	done func(*cluster.Volume) bool) (*cluster.Volume, error) {
-	return followVolume(c, client, response, func(v *cluster.Volume) (status operationStatus, err error) {
+	return followVolume(c, client, response, func(v *cluster.Volume) (status transfer.OperationStatus, err error) {
 		if v.Replication == nil || done(v) {
-			return operationStatus{done: true}, nil
+			return transfer.OperationStatus{Done: true}, nil
 		}
-		status.continues = fmt.Sprintf("the operation continues in the background: "+
+		status.Continues = fmt.Sprintf("the operation continues in the background: "+
 			"`cluster volume status %s` shows its progress", v.ID.Short())
 		if summary, condition := volumestatus.Summary(v.Replication); condition == cluster.ConditionChanging {
-			status.phase = fmt.Sprintf("volume %q is %s", v.Name, summary)
+			status.Phase = fmt.Sprintf("volume %q is %s", v.Name, summary)
 		}
 		if v != response { // the response to the request may have faults that it has remedied
-			status.warnings, err = replicaObstacles(c, client, v)
+			status.Warnings, err = replicaObstacles(c, client, v)
 		}
 		return status, err
 	})

@@ -6,18 +6,17 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path"
-	"slices"
-	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/agekeys"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/cmd/internal/storedbackup"
 	"github.com/cluster/cluster/server/api"
 )
 
 func restoreStored(c *cli.Context) error {
-	ids, err := identities(c, "")
+	ids, err := agekeys.Identities(c, "")
 	if err != nil {
 		return err
 	}
@@ -31,7 +30,7 @@ func restoreStored(c *cli.Context) error {
 	}
 	if target == nil {
 		return cluster.Errorf(cluster.CodeNotFound, "restore volume %q: it does not exist: "+
-			"specify the backup's location, without -stored", cli.TruncateInput(c.Args().First()))
+			"restore a deleted volume with `cluster backup restore`", cli.TruncateInput(c.Args().First()))
 	}
 	if !target.NodeLost {
 		if c.Bool("lost") {
@@ -50,74 +49,44 @@ func restoreStored(c *cli.Context) error {
 		req.NodeID, err = confirmReplacement(c, client, target.Volume, b.Name+", made "+c.Out.Since(b.At))
 	}
 	if err == nil && b.Encrypted {
-		_, err = promptIdentity(c, &ids)
+		_, err = agekeys.PromptIdentity(c, &ids)
 	}
 	if err != nil {
 		return err
 	}
 	req.Identity, req.Replace = ids.Export(), c.Bool("replace")
-	op, err := storedOperation{
-		restores: b.Name,
-		request: func() (*api.VolumeOperation, error) {
-			if b.Location != "" {
-				return client.RecoverVolume(c.Ctx(), target.ID, req)
-			}
-			return client.RestoreStoredBackup(c.Ctx(), target.ID, b.Name, req.StoredBackupRestoreRequest)
-		},
-		latest: func() (*api.VolumeOperation, error) {
-			if b.Location != "" {
-				return client.VolumeRecovery(c.Ctx(), target.Namespace, target.ID)
-			}
-			return client.VolumeOperation(c.Ctx(), target.ID)
-		},
-	}.run(c, "read")
+	if b.Origin != "" {
+		req.From = &api.BackupSource{Namespace: target.Namespace, Name: target.Name}
+	}
+	op, err := storedbackup.Restore(c, client, target.Volume, b, req)
 	if err != nil {
-		return withIdentityHint(err)
+		return err
 	}
 	return printRestored(c, client, target.Volume, b, op)
 }
 
-// chooseStoredBackup returns the named backup, or else the newest. It does not silently fall back to
-// an older one than the servers have recorded.
+// chooseStoredBackup returns the named backup, or else the volume's own newest.
 func chooseStoredBackup(c *cli.Context, client *api.Client, v *api.VolumeView) (b api.StoredBackup, err error) {
 	if v.NodeLost && v.Restore == nil {
 		return b, errors.New("restore volume: the servers are too old for -lost with -stored: specify the backup's location instead")
 	}
-	stored, err := storedBackups(c, client, v.Volume)
+	choice, source := storedbackup.Choice{Name: c.Args().Get(1)}, storedbackup.SourceOf(v.Volume)
+	var stored *api.StoredBackups
+	if choice.Name == "" || v.NodeLost {
+		stored, err = storedbackup.ListOwn(c, client, v.Volume)
+	} else {
+		stored, err = storedbackup.List(c, client, source)
+	}
 	if err != nil {
 		return b, err
 	}
-	if name := c.Args().Get(1); name != "" {
-		if i := slices.IndexFunc(stored.Backups, func(b api.StoredBackup) bool { return b.Name == name }); i >= 0 {
-			return stored.Backups[i], nil
-		}
-		return b, cluster.Errorf(cluster.CodeNotFound, "volume %q has no stored backup %.200q: `cluster volume backups` lists them", v.Name, name)
-	}
-	if len(stored.Backups) == 0 {
-		return b, cluster.Errorf(cluster.CodeNotFound, "restore volume %q: %s has no backup of it", v.Name, stored.Destination)
-	}
-	b = stored.Backups[0]
-	newest := v.History().Newest
-	if isFromTheFuture(c, b.At) && len(stored.Backups) > 1 { // the dates do not tell the order
-		i := slices.IndexFunc(stored.Backups, func(b api.StoredBackup) bool { return newest != nil && path.Base(newest.Place) == b.Name })
-		if i < 0 {
-			return b, fmt.Errorf("restore volume %q: %w", v.Name, errFutureBackup(b.Name))
-		}
-		return stored.Backups[i], nil
-	}
-	if newest != nil && time.Unix(0, newest.At).Unix() > b.At.Unix() {
-		return b, fmt.Errorf("restore volume %q: no node finds its newest backup, %s, so nothing was changed: "+
-			"to restore the one made %s, add its name, %s", v.Name, newest.Place, c.Out.Since(b.At), b.Name)
+	if b, err = choice.Choose(source, stored.Backups, c.App.Now()); err != nil {
+		return b, fmt.Errorf("restore volume %q: %w", v.Name, err)
 	}
 	return b, nil
 }
 
 func printRestored(c *cli.Context, client *api.Client, v *cluster.Volume, b api.StoredBackup, op *api.VolumeOperation) error {
-	for _, warning := range []string{op.JobWarning, op.Warning} {
-		if warning != "" {
-			c.Out.Warn("%s", termfmt.Printable(warning))
-		}
-	}
 	if c.WantsStructured() {
 		return c.PrintStructured(op)
 	}

@@ -58,7 +58,7 @@ func RangeFromFlags(c *cli.Context) (*Range, error) {
 		if text == "" {
 			continue
 		}
-		at, err := parseLogTime(text, now)
+		at, err := ParseTime(text, now)
 		if err != nil {
 			return nil, fmt.Errorf("read flag -%s %q: %w", flag.name, cli.TruncateInput(text), err)
 		}
@@ -74,9 +74,9 @@ func RangeFromFlags(c *cli.Context) (*Range, error) {
 // unixTimestamp needs nine digits, so that a duration without its unit is an error.
 var unixTimestamp = regexp.MustCompile(`^(\d{9,10})(?:\.(\d{1,9}))?$`)
 
-// parseLogTime returns Unix nanoseconds, clamped to the non-negative values. A time without a zone
+// ParseTime returns Unix nanoseconds, clamped to the non-negative values. A time without a zone
 // is in that of now.
-func parseLogTime(text string, now time.Time) (int64, error) {
+func ParseTime(text string, now time.Time) (int64, error) {
 	clamp := func(t time.Time) int64 { return max(int64(t.Sub(time.Unix(0, 0))), 0) } // Sub saturates
 	text = strings.TrimSpace(text)
 	if text == "0" { // as in Docker, the epoch and not a duration

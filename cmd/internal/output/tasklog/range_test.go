@@ -17,7 +17,7 @@ func TestParseLogTime(t *testing.T) {
 		"10": "", "-5m": "", "yesterday": "", "2026-02-30": "", " ": "",
 	} {
 		got := ""
-		if at, err := parseLogTime(text, now); err == nil {
+		if at, err := ParseTime(text, now); err == nil {
 			got = time.Unix(0, at).UTC().Format(time.RFC3339Nano)
 		}
 		if got != want {
@@ -31,8 +31,8 @@ func FuzzParseLogTime(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if at, _ := parseLogTime(text, clitest.Now); at < 0 {
-			t.Errorf("parseLogTime(%q) = %d, want at least 0", text, at)
+		if at, _ := ParseTime(text, clitest.Now); at < 0 {
+			t.Errorf("ParseTime(%q) = %d, want at least 0", text, at)
 		}
 	})
 }
