@@ -74,18 +74,18 @@ func List(c *cli.Context, client *api.Client, s Source) (stored *api.StoredBacku
 	if err != nil {
 		return nil, err
 	}
-	merge(stored, deleted)
+	merge(stored, deleted, s.Volume != nil)
 	return stored, checkListing(c, s, stored)
 }
 
 // merge adds the backups of deleted volumes. An error becomes a warning if the other list is of use.
-func merge(stored *api.StoredBackups, deleted api.StoredBackups) {
+func merge(stored *api.StoredBackups, deleted api.StoredBackups, exists bool) {
 	stored.Warnings = append(stored.Warnings, deleted.Warnings...)
 	switch {
 	case len(deleted.Backups) > 0:
 		stored.Warnings, stored.ListError = append(stored.Warnings, stored.ListError), ""
-	case stored.Destination == "":
-		stored.ListError = cmp.Or(stored.ListError, deleted.ListError)
+	case !exists:
+		stored.ListError = deleted.ListError
 	default:
 		stored.Warnings = append(stored.Warnings, deleted.ListError)
 	}
