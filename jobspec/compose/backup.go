@@ -3,14 +3,13 @@
 package compose
 
 import (
-	"errors"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/backupspec"
 )
 
 // backupPolicy returns the policy of a top-level volume from the value of its key "backup".
@@ -37,33 +36,16 @@ func (t *translator) backupPolicy(v types.VolumeConfig, at []string, value any) 
 	return p
 }
 
-func setBackupKey(p *cluster.BackupPolicy, key string, value any) (err error) {
-	text := map[string]*string{"destination": &p.Destination, "cron": &p.Cron, "time_zone": &p.TimeZone}[key]
-	duration := map[string]*time.Duration{"interval": &p.Interval, "keep_for": &p.KeepFor, "max_pause": &p.MaxPause}[key]
-	count := map[string]*int{"keep": &p.Keep, "keep_daily": &p.KeepDaily, "keep_weekly": &p.KeepWeekly,
-		"keep_monthly": &p.KeepMonthly}[key]
-	switch values, ok := scalars(value); {
-	case key == "exclude" && ok:
-		p.Exclude = cluster.NewExcludePatterns(values)
-	case key == "exclude":
-		return errors.New("expected a list of patterns, such as [cache, \"**/*.log\"]")
-	case text == nil && duration == nil && count == nil:
-		return errors.New("unknown key: the keys are destination, interval, cron, time_zone, keep, keep_for, " +
-			"keep_daily, keep_weekly, keep_monthly, exclude and max_pause")
-	case !ok || len(values) != 1:
-		return errors.New("expected one value that is not empty")
-	case text != nil:
-		*text = values[0]
-	case duration != nil:
-		var d types.Duration
-		if d.DecodeMapstructure(values[0]) != nil || d == 0 && key == "interval" {
-			return errors.New("expected a duration, such as 30m or 12h")
-		}
-		*duration = time.Duration(d)
-	default:
-		if *count, err = strconv.Atoi(values[0]); err != nil || *count < 1 {
-			return errors.New("expected a number of at least 1")
-		}
+func setBackupKey(p *cluster.BackupPolicy, key string, value any) error {
+	values, ok := scalars(value)
+	if !ok {
+		values = nil
+	} else if values == nil {
+		values = []string{}
 	}
-	return nil
+	return backupspec.Set(p, key, values, func(text string) (time.Duration, error) {
+		var d types.Duration
+		err := d.DecodeMapstructure(text)
+		return time.Duration(d), err
+	})
 }

@@ -23,6 +23,7 @@ type claim struct {
 	multiNode bool
 	singlePod bool
 	readOnly  bool
+	backup    *cluster.BackupPolicy
 
 	hostPath string
 	creates  bool        // a missing host path becomes a directory
@@ -57,6 +58,10 @@ func (t *translator) readClaim(root field) {
 		if !t.Cluster.Volumes[c.name] { // a claim keeps the volume that it has
 			c.hostPath, c.creates, c.isLocal, c.nodes = storage.hostPath, storage.creates, storage.isLocal, storage.nodes
 		}
+		if c.hostPath != "" && c.backup != nil && !c.backup.Off {
+			root.get("metadata", "annotations").warn("the backup policy has no effect, because the claim is bound to a host path: "+
+				"register the path as the volume %s with `cluster volume register`", c.name)
+		}
 	}
 }
 
@@ -71,6 +76,7 @@ func storageClassOf(root *manifest.Node) string {
 func (t *translator) readClaimSpec(root field, name string) *claim {
 	spec := root.get("spec")
 	c := &claim{name: name, size: int64(spec.get("resources", "requests", "storage").megabytes()) << 20}
+	c.backup = readBackupPolicy(root)
 	if named := spec.get("volumeName").str(); named != "" {
 		c.volume = Ref{PersistentVolume, named}
 	}

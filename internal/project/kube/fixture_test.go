@@ -103,7 +103,7 @@ func (s scenario) check(t *testing.T) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(bundle.Volumes)) {
 		v := bundle.Volumes[name]
-		text += fmt.Sprintf("volume %s %v external=%t size=%d\n", name, v.StorageArgs(), v.External, v.Size>>20)
+		text += fmt.Sprintf("volume %s %v external=%t size=%d backup=%v\n", name, v.StorageArgs(), v.External, v.Size>>20, v.Backup)
 	}
 	for _, pattern := range s.want {
 		wanted, negated := strings.CutPrefix(pattern, "!")

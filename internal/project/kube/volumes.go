@@ -276,7 +276,7 @@ func (b *jobBuilder) requestVolume(v *podVolume, c *claim, name string) {
 	if slices.Contains(b.job.Volumes, name) {
 		return
 	}
-	volume := &project.Volume{Name: name, Share: c.share, Size: c.size, External: c.external}
+	volume := &project.Volume{Name: name, Share: c.share, Size: c.size, External: c.external, Backup: c.backup}
 	_, shared := b.record.Shared[name]
 	if !b.Cluster.Volumes[name] {
 		volume.Class = c.class

@@ -8,20 +8,19 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/project/imagebuild"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
 	"github.com/cluster/cluster/internal/files/filetree"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/composefile"
+	"github.com/cluster/cluster/internal/storage/backupspec"
 	"github.com/cluster/cluster/jobspec/compose"
 )
 
@@ -185,7 +184,7 @@ func (p *composeProject) volumeCommands(v *project.Volume, kind project.FileKind
 		lines = append(lines, "fi")
 	}
 	if v.Backup != nil {
-		add(backupPolicyCommand(v.Name, *v.Backup)...)
+		add(append([]string{"cluster", "backup", "policy", "set"}, backupspec.Flags(v.Name, *v.Backup)...)...)
 	}
 	return lines
 }
@@ -261,21 +260,4 @@ func (p *composeProject) localPath(source string) string {
 		}
 	}
 	return file
-}
-
-// backupPolicyCommand returns the words of the command that gives a volume the policy.
-func backupPolicyCommand(name string, p cluster.BackupPolicy) []string {
-	words := []string{"cluster", "backup", "policy", "set", "-volume", name}
-	flags := map[string]any{"off": p.Off, "destination": p.Destination, "interval": p.Interval, "cron": p.Cron,
-		"time-zone": p.TimeZone, "keep": p.Keep, "keep-for": p.KeepFor, "max-pause": p.MaxPause,
-		"keep-daily": p.KeepDaily, "keep-weekly": p.KeepWeekly, "keep-monthly": p.KeepMonthly}
-	for _, flag := range slices.Sorted(maps.Keys(flags)) {
-		if !reflect.ValueOf(flags[flag]).IsZero() {
-			words = append(words, fmt.Sprintf("-%s=%v", flag, flags[flag]))
-		}
-	}
-	for _, pattern := range p.Exclude.List() {
-		words = append(words, "-exclude="+pattern)
-	}
-	return words
 }

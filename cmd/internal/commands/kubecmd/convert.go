@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
+	"github.com/cluster/cluster/internal/storage/backupspec"
 )
 
 func kubeConvert(app *cli.App) *cli.Command {
@@ -95,6 +96,9 @@ func setupCommands(n kubedeploy.Converted) (lines []string) {
 			args = append(args, "-capacity", fmt.Sprint(v.Size>>20, "MiB"))
 		}
 		lines = append(lines, command("volume status", name)+" >/dev/null 2>&1 || "+command(verb, args...))
+		if v.Backup != nil {
+			lines = append(lines, command("backup policy set", backupspec.Flags(name, *v.Backup)...))
+		}
 	}
 	for _, j := range n.Jobs {
 		for _, key := range slices.Sorted(maps.Keys(j.Items)) {

@@ -70,6 +70,9 @@ func (s *session) printJobs(n *kubedeploy.Namespace, diffs bool) {
 			if note := newVolumeNote(v); v.IsNew() && !slices.Contains(notes, note) {
 				notes = append(notes, note)
 			}
+			if note := backupNote(v); note != "" && !slices.Contains(notes, note) {
+				notes = append(notes, note)
+			}
 		}
 	}
 	if len(rows) > 1 {
@@ -86,6 +89,17 @@ func (s *session) printJobs(n *kubedeploy.Namespace, diffs bool) {
 	if len(rows) > 1 {
 		s.Out.Line("")
 	}
+}
+
+// backupNote describes the change of a volume's backup policy, or returns "".
+func backupNote(v project.VolumeStep) string {
+	switch {
+	case v.Backup == nil:
+		return ""
+	case v.Backup.To == nil:
+		return "The backup policy of volume " + v.Name + " is removed"
+	}
+	return fmt.Sprintf("Backups of volume %s: %s", v.Name, v.Backup.To)
 }
 
 // jobRow returns nil if nothing happens to the job.
