@@ -97,6 +97,8 @@ func excludeProblem(pattern string) string {
 		return "is longer than 256 bytes: shorten it with wildcards"
 	case !utf8.ValidString(pattern) || strings.ContainsFunc(pattern, unicode.IsControl):
 		return "has a control character or is not UTF-8: match that character with ?"
+	case strings.TrimSpace(pattern) != pattern:
+		return "starts or ends with a space: remove it, or write [ ] for the character"
 	case strings.HasPrefix(pattern, "!"):
 		return `starts with !, but exceptions are not supported: remove it, or write \! for the character`
 	case hasElement(func(e string) bool { return e == "" || e == "." || e == ".." }):

@@ -28,6 +28,7 @@ func TestInvalidBackupPoliciesAreRefused(t *testing.T) {
 		{excluding("/var/cache"), "relative"},
 		{excluding("a/../b"), "relative"},
 		{excluding(""), "relative"},
+		{excluding("a "), "a space"},
 		{excluding("!keep"), "exceptions"},
 		{excluding("a/b["), "malformed"},
 		{excluding("**.log"), "inside a name"},

@@ -71,6 +71,9 @@ func testResults[T api.DestinationResult | api.ShareTestResult](title string, re
 		switch r := any(r).(type) {
 		case api.DestinationResult:
 			p.Nodes = append(p.Nodes, nodeResult{Node: r.Node, Error: r.Error})
+			if r.Warning != "" {
+				p.Warnings = append(p.Warnings, "node "+r.Node+": "+r.Warning)
+			}
 		case api.ShareTestResult:
 			p.Nodes = append(p.Nodes, nodeResult{Node: r.Node, Error: r.Error})
 		}

@@ -99,6 +99,7 @@ func editBackupPolicy(v *pageRequest) error {
 	if settings.Volumes != nil {
 		policy = *settings.Volumes
 	}
+	exclude := strings.Join(policy.Exclude.List(), "\n") // a list field would split a pattern at its commas
 	destination := formField{Name: "destination", Label: "Destination", Required: true, to: &policy.Destination}
 	for _, name := range settings.Destinations {
 		destination.Choices = append(destination.Choices, formChoice{Value: name, Label: name})
@@ -108,12 +109,26 @@ func editBackupPolicy(v *pageRequest) error {
 		Groups: []fieldGroup{{Fields: []formField{destination,
 			{Name: "interval", Label: "Interval", Example: "24h", to: &policy.Interval},
 			{Name: "cron", Label: "Cron expression", Example: "0 3 * * *", to: &policy.Cron, Hint: "Use it instead of an interval."},
-			{Name: "zone", Label: "Time zone of the cron expression", Example: "UTC", to: &policy.TimeZone},
-			{Name: "keep", Label: "Backups to keep", Example: "14", to: &policy.Keep},
-			{Name: "age", Label: "Maximum age", to: &policy.KeepFor, Hint: "Also deletes backups that are older, such as 720h, except the newest."},
+			{Name: "zone", Label: "Time zone", Example: "UTC", to: &policy.TimeZone,
+				Hint: "For the cron expression, and for the days, weeks and months to keep."},
+			{Name: "exclude", Label: "Exclude", Example: "**/*.log", Multiline: true, to: &exclude,
+				Hint: "Paths to leave out, from each volume’s root. One pattern per line."},
+		}}, {Title: "Retention", Fields: []formField{
+			{Name: "keep", Label: "Backups to keep", Example: "14", to: &policy.Keep,
+				Hint: "The newest ones. The default is 14, or 1 with daily, weekly or monthly backups."},
+			{Name: "age", Label: "Maximum age", to: &policy.KeepFor, Hint: "Limits those to an age, such as 720h. The newest always stays."},
+			{Name: "daily", Label: "Daily backups", to: &policy.KeepDaily, Hint: "Also keeps the last backup of this many days."},
+			{Name: "weekly", Label: "Weekly backups", to: &policy.KeepWeekly, Hint: "Also keeps the last backup of this many weeks."},
+			{Name: "monthly", Label: "Monthly backups", to: &policy.KeepMonthly, Hint: "Also keeps the last backup of this many months."},
 		}}}}
 	return v.serveForm("settings", p, func() error {
-		policy.ModifyTime = 0
+		var patterns []string
+		for line := range strings.Lines(exclude) {
+			if line = strings.TrimSpace(line); line != "" {
+				patterns = append(patterns, line)
+			}
+		}
+		policy.ModifyTime, policy.Exclude = 0, cluster.NewExcludePatterns(patterns)
 		warnings, err := v.SetBackupPolicy(ctx, &policy)
 		if err != nil {
 			return err

@@ -118,6 +118,25 @@ func TestBackupPolicyKeepsSettingsThatTheFormLacks(t *testing.T) {
 	}
 }
 
+func TestBackupPolicyFormHasCalendarRulesAndPatterns(t *testing.T) {
+	w := newSettingsUI(t)
+	w.responses["GET "+api.BackupSettingsRead.Path] = api.BackupSettings{Destinations: []string{"nas"},
+		Volumes: &cluster.BackupPolicy{Destination: "nas", KeepMonthly: 11, Exclude: &cluster.ExcludePatterns{"a,b", "tmp"}}}
+	w.responses["PUT "+api.BackupPolicyWrite.Path] = api.BackupPolicyResponse{}
+	w.expect(w.get(backupsLink.URL+"/policy"), http.StatusOK, `value="11"`, "a,b\ntmp")
+	w.expect(w.submit(backupsLink.URL+"/policy", "destination=nas&daily=7&weekly=4&monthly=11&exclude=a,b%0D%0A%0D%0Atmp"), http.StatusSeeOther)
+	want := `"KeepDaily":7,"KeepWeekly":4,"KeepMonthly":11,"Exclude":["a,b","tmp"]`
+	if got := w.sent["PUT "+api.BackupPolicyWrite.Path]; !strings.Contains(got, want) {
+		t.Errorf("sent %s, want %s", got, want)
+	}
+}
+
+func TestDestinationTestShowsWarnings(t *testing.T) {
+	w := newSettingsUI(t)
+	w.responses["PUT "+api.DestinationTest.URL("nas")] = []api.DestinationResult{{Node: "a", Warning: "/mnt is only on this node"}}
+	w.expect(w.submit(backupsLink.URL, "do=test&name=nas"), http.StatusOK, "Node a: /mnt is only on this node")
+}
+
 func TestFailedTestsNameTheirNodes(t *testing.T) {
 	w := newSettingsUI(t)
 	w.responses["PUT "+api.DestinationTest.URL("nas")] = []api.DestinationResult{{Node: "a"}, {Node: "b", Error: "read-only"}}
