@@ -169,6 +169,8 @@ type VolumeBackup struct {
 	// ShrinkDismissed is the At of the latest Shrink that a user has dismissed. No backup up to that
 	// time is held. Only servers set it.
 	ShrinkDismissed int64 `json:",omitempty"`
+	// Disk is set in a node's report, and in BackupHistory.Newest.
+	Disk BackupDisk `json:",omitempty"`
 }
 
 // BackupShrink is the last large backup of a volume whose later backups are all less than half its size.

@@ -57,6 +57,8 @@ const (
 	ProblemShareUnavailable    ProblemCode = "share-unavailable"
 	ProblemBackupFailed        ProblemCode = "backup-failed"
 	ProblemBackupOverdue       ProblemCode = "backup-overdue"
+	ProblemBackupShrunk        ProblemCode = "backup-shrunk"
+	ProblemBackupLocal         ProblemCode = "backup-local"
 	ProblemCertificateExpiring ProblemCode = "certificate-expiring"
 	ProblemCertificateMissing  ProblemCode = "certificate-missing"
 	ProblemNotificationFailed  ProblemCode = "notification-failed"

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path"
 	"slices"
 	"sync"
 	"time"
@@ -26,6 +27,7 @@ func (h *storageHandler) backupSettingsEndpoints() map[api.Route]endpoint {
 		api.BackupPolicyWrite:   {write: h.writeClusterPolicy, audit: "write backup policy"},
 		api.SnapshotPolicyWrite: {write: h.writeClusterPolicy, audit: "write snapshot policy"},
 		api.VolumePolicyWrite:   {write: h.writeVolumePolicy, audit: "write backup policy of volume", run: aboutVolume},
+		api.BackupShrinkDismiss: {write: h.dismissBackupShrink, audit: "dismiss shrink of volume"},
 		api.SelfBackups:         {read: h.readBackupAssignments},
 	}
 }
@@ -114,11 +116,21 @@ func (h *storageHandler) probeDestination(r *request, d *api.DestinationConfig) 
 		requests.Go(func() {
 			if err := h.archiveClient(r).Test(ctx, id, d); err != nil {
 				results[i].Error = err.Error()
+			} else if path.IsAbs(d.Location) && sn.Node(id) != nil {
+				results[i].Warning = backups.DiskWarning(sn, h.probeDisk(ctx, r, id, d.Location), d.Location)
 			}
 		})
 	}
 	requests.Wait()
 	return results
+}
+
+// probeDisk asks a node where a directory is. It returns "" for a node of 0.4.0, which cannot tell.
+func (h *storageHandler) probeDisk(ctx context.Context, r *request, node cluster.ID, dir string) cluster.BackupDisk {
+	req := api.ArchiveRequest{Destination: new(api.DestinationConfig)}
+	req.Destination.Location = dir
+	disk, _ := decodeResponse[cluster.BackupDisk](h.archiveClient(r).Open(ctx, node, api.NodeArchiveDisk, req))
+	return disk
 }
 
 func (h *storageHandler) deleteDestination(r *request) (writeResult, error) {
@@ -196,6 +208,21 @@ func (h *storageHandler) writeVolumePolicy(r *request) (writeResult, error) {
 		r.auditObject(v.Namespace, v.Name)
 		done, err := h.volumes.SetBackupPolicy(r.Context(), v, req.Policy)
 		return writeResult{api.BackupPolicyResponse{Warnings: done.Warnings}, done.Index}, err
+	})
+}
+
+func (h *storageHandler) dismissBackupShrink(r *request) (writeResult, error) {
+	return h.retryOnConflict(func(*state.Snapshot) (writeResult, error) {
+		v, err := h.requestedVolume(r)
+		if err != nil {
+			return writeResult{}, err
+		}
+		r.auditObject(v.Namespace, v.Name)
+		done, err := h.volumes.DismissShrink(r.Context(), v)
+		if err != nil {
+			return writeResult{}, err
+		}
+		return writeResult{v.Backup.Shrink, done.Index}, nil
 	})
 }
 

@@ -1,11 +1,15 @@
-// This file finds volume backups that have lapsed, and adds the restore to a lost volume's problem.
+// This file finds volume backups that have lapsed, have shrunk or stay on their volume's node. It also
+// adds the restore to a lost volume's problem.
 
 package problems
 
 import (
+	"fmt"
+	"path"
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/text/bytesize"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/internal/storage/volumes"
@@ -53,4 +57,44 @@ func (f *finder) findBackupLapse(v *cluster.Volume) {
 			"with -off, it needs no backups. Then check its status"
 	}
 	f.add(v.ID.String(), p)
+}
+
+// findBackupShrink reports a held backup. Without a schedule, no backup expires and none is held.
+func (f *finder) findBackupShrink(v *cluster.Volume) {
+	if v.Backup == nil || v.Backup.Shrink == nil {
+		return
+	}
+	if policy, _ := backups.PolicyOf(f.Snapshot, v); policy.Off {
+		return
+	}
+	p, held := volumeProblem(api.ProblemBackupShrunk, v), v.Backup.Shrink
+	p.Severity, p.Title = api.SeverityWarning, "Volume "+qualified(v.Namespace, v.Name)+" has shrunk sharply"
+	p.Detail = fmt.Sprintf("its backups went from %s to %s, so the one of %s is kept: %s", bytesize.Format(held.Bytes),
+		bytesize.Format(held.NewestBytes), formatTime(fromNanos(held.At)), held.Place)
+	p.Remedy = "If data was lost, restore that backup. If the volume is meant to be smaller, dismiss this, and that backup can expire"
+	p.Command = command("backup dismiss", v.Namespace, v.ID.Short())
+	f.add(v.ID.String(), p)
+}
+
+// findLocalBackups reports each directory of a node once. It names no volume; see restoreFirst.
+func (f *finder) findLocalBackups() {
+	for _, d := range backups.FindLocalDirectories(f.Snapshot) {
+		node := f.nodeName(d.Node)
+		p := api.Problem{Code: api.ProblemBackupLocal, Severity: api.SeverityWarning, Object: node, NodeID: d.Node,
+			Title: "Backups of node " + node + " would be lost with it", CausedBy: f.downProblem(d.Node)}
+		disk, whose := "on a disk of that node", "one of its volumes"
+		if d.OwnDisk {
+			disk = "on the same file system as the data"
+		}
+		if d.Volumes > 1 {
+			whose = fmt.Sprintf("%d of its volumes", d.Volumes)
+		}
+		p.Detail = fmt.Sprintf("%s has the newest backup of %s, and is %s", d.Path, whose, disk)
+		p.Remedy = "Mount network storage there, or use a bucket. If another program copies the directory to a different host, " +
+			"create the file " + path.Join(d.Path, cluster.BackupCopyMarker) + ". The problem ends with the next backups"
+		if d.Destination != "" {
+			p.Remedy, p.Command = p.Remedy+". To check the fix, test the destination", "cluster backup destination test "+cluster.ShellWord(d.Destination)
+		}
+		f.add(d.Node.String()+d.Path, p)
+	}
 }

@@ -51,6 +51,7 @@ func Find(in Input) []api.Problem {
 	f.findReplicaProblems()
 	f.findShareProblems()
 	f.findVolumeProblems()
+	f.findLocalBackups()
 	f.findVolumesLeftBehind()
 	f.findJobProblems()
 	f.findProjectProblems()

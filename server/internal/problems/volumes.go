@@ -39,6 +39,7 @@ func (f *finder) findVolumeProblems() {
 			f.add(v.ID.String(), p)
 		}
 		f.findBackupLapse(v)
+		f.findBackupShrink(v)
 		p := volumeProblem(api.ProblemVolumeUnavailable, v)
 		p.Title = "Volume " + name + " is unavailable"
 		switch {

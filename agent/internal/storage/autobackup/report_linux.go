@@ -25,6 +25,7 @@ func (r *reporter) report(ctx context.Context, v cluster.Volume, b cluster.Volum
 	if b.Fault != "" {
 		r.logger.Error("cannot write volume backup; retrying", "volume", v.Name, "err", b.Fault)
 	}
+	b.Disk = diskOf(b.Place, v.HostPath)
 	req := api.SelfVolumeRequest{ID: v.ID, Backup: &b}
 	if b.Host != nil {
 		req.Recipients, b.Host = b.Host.Recipients, nil

@@ -14,7 +14,8 @@ func Command(app *cli.App) *cli.Command {
 		backupRun(app), backupList(app), backupFiles(app), backupRestore(app),
 		cli.ParentCommand("destination", "manage the buckets and directories that store backups",
 			destinationAdd(app), destinationList(app), destinationTest(app), destinationRemove(app)),
-		cli.ParentCommand("policy", "manage backup schedules and retention", policySet(app), policyList(app), policyRemove(app)))
+		cli.ParentCommand("policy", "manage backup schedules and retention", policySet(app), policyList(app), policyRemove(app)),
+		backupDismiss(app))
 }
 
 // refuseEmptyName runs a command unless its first argument is an empty string.

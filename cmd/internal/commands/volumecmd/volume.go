@@ -159,7 +159,7 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 	if len(v.BackupRecipients) > 0 {
 		list = append(list, cli.Pair{Key: "Encrypted To", Value: strings.Join(v.BackupRecipients, ", ")})
 	}
-	c.Out.Pairs(list)
+	c.Out.Pairs(append(list, backupAdvicePairs(c, v.Volume)...))
 	if v.Replication != nil {
 		showReplicas(c, client, v.Replication)
 		showFormerReplicas(c, client, v.Volume)

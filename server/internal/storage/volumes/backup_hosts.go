@@ -63,7 +63,8 @@ func (m *Manager) RecordBackup(ctx context.Context, v *cluster.Volume, reported 
 	}
 	next := *v
 	next.Backup = mergeBackupStatus(v.Backup, reported)
-	if byNode && reported.Shrink != nil && m.checkFields05() == nil {
+	fields05 := byNode && m.checkFields05() == nil
+	if fields05 && reported.Shrink != nil {
 		next.Backup.Shrink = nil
 		if reported.Shrink.At > next.Backup.ShrinkDismissed {
 			next.Backup.Shrink = reported.Shrink
@@ -73,6 +74,9 @@ func (m *Manager) RecordBackup(ctx context.Context, v *cluster.Volume, reported 
 	typed := ok && core.StoresTypedFields()
 	if typed && byNode && reported.At != 0 {
 		written := &cluster.VolumeBackup{At: reported.At, Place: reported.Place, Bytes: reported.Bytes, Host: &host}
+		if fields05 {
+			written.Disk = reported.Disk
+		}
 		next.BackupHistory = backups.HistoryAfterBackup(m.core.Snapshot(), v, written)
 	}
 	if reported.At == 0 || host.NodeID.IsZero() && host.Hostname == "" && len(host.Recipients) == 0 {
@@ -89,6 +93,20 @@ func (m *Manager) RecordBackup(ctx context.Context, v *cluster.Volume, reported 
 		m.log.Warn("cannot record which host holds a volume backup; job why shows only its path", "volume", v.Name, "err", err)
 	}
 	return done, nil
+}
+
+// DismissShrink lets the backup that the shrink guard holds expire.
+func (m *Manager) DismissShrink(ctx context.Context, v *cluster.Volume) (Result, error) {
+	if v.Backup == nil || v.Backup.Shrink == nil {
+		return Result{}, cluster.Errorf(cluster.CodeRejected, "dismiss the shrink of volume %q: none is reported, "+
+			"so no backup is held", v.Name)
+	}
+	if err := m.checkFields05(); err != nil {
+		return Result{}, fmt.Errorf("dismiss the shrink of volume %q: %w", v.Name, err)
+	}
+	next, status := *v, *v.Backup
+	status.Shrink, status.ShrinkDismissed, next.Backup = nil, status.Shrink.At, &status
+	return m.storeVolume(ctx, v, &next)
 }
 
 // checkFields05 fails while a server would drop the fields of a backup status that 0.5.0 added.
@@ -130,7 +148,7 @@ func (m *Manager) updateBackupHostKeys(ctx context.Context, v *cluster.Volume, h
 // successful backup.
 func mergeBackupStatus(before, reported *cluster.VolumeBackup) *cluster.VolumeBackup {
 	next := *reported
-	next.Host, next.Shrink, next.ShrinkDismissed = nil, nil, 0 // RecordBackup validates these
+	next.Host, next.Shrink, next.ShrinkDismissed, next.Disk = nil, nil, 0, "" // RecordBackup validates these
 	if before != nil {
 		next.Shrink, next.ShrinkDismissed = before.Shrink, before.ShrinkDismissed
 	}
