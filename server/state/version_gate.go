@@ -3,9 +3,11 @@
 package state
 
 import (
+	"encoding/json"
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 )
 
 // Needs returns the newest command kind that a server must support to apply c as its proposer
@@ -103,9 +105,25 @@ func (j *RegisterJob) version() byte   { return gateOf(j.Job).commandVersion }
 func (j *LaunchJob) version() byte     { return gateOf(j.Job).commandVersion }
 func (a *WithAdmission) version() byte { return gateOf(storedJob(a)).commandVersion }
 
-// newestJobGate returns the newest gate of the retained job versions.
+// hasBackupPolicy05 reports whether a backup policy has a setting that release 0.4.0 would ignore. That
+// release would delete the backups that only a calendar rule keeps.
+func (sn *Snapshot) hasBackupPolicy05() bool {
+	var ofCluster struct{ Volumes, Snapshots cluster.BackupPolicy }
+	_ = json.Unmarshal(sn.Meta(metakey.BackupPolicies), &ofCluster) // the key is missing until a policy is set
+	for v := range sn.volumes.Values() {
+		if v.BackupPolicy != nil && v.BackupPolicy.HasFields05() {
+			return true
+		}
+	}
+	return ofCluster.Volumes.HasFields05() || ofCluster.Snapshots.HasFields05()
+}
+
+// newestJobGate returns the newest gate of the retained job versions and of the backup policies.
 func (sn *Snapshot) newestJobGate() jobGate {
 	newest := ungated
+	if sn.hasBackupPolicy05() {
+		newest = featureGates[3]
+	}
 	for _, number := range sn.jobNumbers.All() {
 		versions := sn.jobs.At(number).versions
 		for i := range versions {
@@ -117,7 +135,7 @@ func (sn *Snapshot) newestJobGate() jobGate {
 	return newest
 }
 
-// jobFormat returns the snapshot format that the retained job versions need, or 0 for any.
+// jobFormat returns the snapshot format that newestJobGate needs, or 0 for any.
 func (sn *Snapshot) jobFormat() byte { return sn.newestJobGate().format }
 
 // ReadNeeds returns the command kind that a server must support to read this state, or 0 if it does

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 )
 
 // Release 0.2.0 reads version 1 of these commands and snapshots up to format 9, and halts at others.
@@ -75,6 +76,31 @@ func TestRestartBackoffIsUnreadableForOlderServers(t *testing.T) {
 		t.Errorf("the snapshot has format %d, and needs %s to restore and %s to read, want 14 and Fields05", sn.format(), sn.RestoreNeeds(), sn.ReadNeeds())
 	}
 	restored(t, s.Store)
+}
+
+func TestCalendarRetentionIsUnreadableForOlderServers(t *testing.T) {
+	ofVolume := func(p cluster.BackupPolicy) Command {
+		return &UpsertVolume{Volume: &cluster.Volume{ID: cluster.ID{1}, Namespace: "default", Name: "data", BackupPolicy: &p}}
+	}
+	ofCluster := func(text string) Command { return &SetMeta{Key: metakey.BackupPolicies, Value: []byte(text)} }
+	for i, c := range []struct {
+		command Command
+		gated   bool
+	}{
+		{ofVolume(cluster.BackupPolicy{Keep: 3}), false},
+		{ofVolume(cluster.BackupPolicy{KeepMonthly: 3}), true},
+		{ofCluster(`{"Volumes": {"Keep": 3}}`), false},
+		{ofCluster(`{"Volumes": {"KeepDaily": 3}}`), true},
+		{ofCluster(`{"Snapshots": {"KeepWeekly": 3}}`), true},
+	} {
+		s := newTestStore(t)
+		s.mustApply(c.command)
+		sn := s.Snapshot()
+		if sn.format() == 14 != c.gated || sn.ReadNeeds() == KindFields05 != c.gated || sn.RestoreNeeds() == KindFields05 != c.gated {
+			t.Errorf("case %d: format %d, needs %s to read and %s to restore; want gated = %v", i, sn.format(), sn.ReadNeeds(), sn.RestoreNeeds(), c.gated)
+		}
+		restored(t, s.Store)
+	}
 }
 
 // Projects store digests of this text, so a field that a job does not set must not change it.
