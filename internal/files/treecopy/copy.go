@@ -4,6 +4,7 @@ package treecopy
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"slices"
 
 	"github.com/cluster/cluster/internal/files/fstree"
@@ -20,6 +22,8 @@ import (
 type Mirror struct {
 	// Copied, if set, is called with the number of bytes after each part of a file.
 	Copied func(bytes int64)
+	// Exclude, if set, reports whether a file, or a directory with its content, is left out.
+	Exclude func(name string) bool
 
 	from, to string
 	stamps   map[string]Stamp // the files copied so far, by path
@@ -27,6 +31,7 @@ type Mirror struct {
 	once     bool // it is never updated again, so it needs no digests
 	skipped  []string
 	losses   losses
+	stubs    *StubMirror // set if it is part of one
 }
 
 // NewMirror prepares a copy of the directory from in the empty directory to. Update fills it.
@@ -73,152 +78,228 @@ func (m *Mirror) Update(ctx context.Context) error { return m.update(ctx, true) 
 func (m *Mirror) Precopy(ctx context.Context) error { return m.update(ctx, false) }
 
 func (m *Mirror) update(ctx context.Context, exact bool) (err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("copy volume: %w", err)
+		}
+	}()
 	// Paused tasks need not wait for a local disk. Other file systems can report dirty pages as holes.
 	if !exact || !m.synced.tracked {
 		if m.synced, err = NewSyncPoint(m.from); err != nil {
-			return fmt.Errorf("copy volume: %w", err)
+			return err
 		}
 	}
 	from, err := fstree.OpenRoot(m.from)
 	if err != nil {
-		return fmt.Errorf("copy volume: %w", err)
+		return err
 	}
 	defer from.Close()
 	to, err := fstree.OpenRoot(m.to)
 	if err != nil {
-		return fmt.Errorf("copy volume: %w", err)
+		return err
 	}
 	defer to.Close()
-	destination := NewDestination(to)
-	destination.losses = &m.losses
-	next, dirs, linked := map[string]Stamp{}, map[string]*tar.Header{}, hardLinks{first: map[Inode]string{}, rewritten: map[Inode]bool{}}
-	err = Walk(from, ".", func(name string, err error) error {
-		if err == nil {
-			err = context.Cause(ctx)
+	p := &mirrorPass{Mirror: m, source: from, destination: NewDestination(to), exact: exact,
+		next: make(map[string]Stamp, len(m.stamps)), dirs: map[string]*tar.Header{},
+		names: map[Inode][]string{}, rewritten: map[Inode]bool{}}
+	p.destination.losses = &m.losses
+	return p.run(ctx)
+}
+
+// mirrorPass is one update of a mirror.
+type mirrorPass struct {
+	*Mirror
+	source      *os.Root
+	destination *Destination
+	exact       bool
+
+	next      map[string]Stamp       // the files visited so far
+	dirs      map[string]*tar.Header // the directories whose metadata is set last
+	names     map[Inode][]string     // the visited names of the files that have several
+	rewritten map[Inode]bool         // those of them that were copied again
+}
+
+func (p *mirrorPass) run(ctx context.Context) error {
+	err := walkInfo(p.source, func(name string, info fs.FileInfo, err error) error {
+		switch err = cmp.Or(err, context.Cause(ctx)); {
+		case err != nil:
+		case name != "." && p.Exclude != nil && p.Exclude(name):
+			return fs.SkipDir
+		case p.isCurrent(ctx, name, info):
+			p.next[name] = p.stamps[name]
+		default:
+			err = p.copyFile(name)
 		}
-		if err == nil && m.isCurrent(ctx, from, name, linked, exact) {
-			next[name] = m.stamps[name]
-		} else if err == nil {
-			err = m.copyFile(from, destination, name, next, dirs, linked)
-		}
-		if errors.Is(err, fs.ErrNotExist) && name != "." { // removed during the walk
-			return nil
+		if errors.Is(err, fs.ErrNotExist) && name != "." && !errors.As(err, new(reserveError)) {
+			return fs.SkipDir // removed during the walk
 		}
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("copy volume: %w", err)
+		return err
 	}
-	for name := range m.stamps {
-		if WasRemoved(name, next) {
-			if err := fstree.RemoveAllIn(to, name); err != nil {
-				return fmt.Errorf("copy volume: %w", err)
-			}
+	for name := range p.stamps {
+		if !WasRemoved(name, p.next) {
+			continue
+		}
+		if err := p.openParent(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if err := fstree.RemoveAllIn(p.destination.root, name); err != nil {
+			return err
 		}
 	}
-	for _, name := range slices.Backward(slices.Sorted(maps.Keys(dirs))) {
-		if err := destination.SetMetadata(dirs[name]); err != nil {
-			return fmt.Errorf("copy volume: %w", err)
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(p.dirs))) {
+		if err := p.destination.SetMetadata(p.dirs[name]); err != nil {
+			return err
 		}
 	}
-	m.stamps = next
+	p.stamps = p.next
 	return nil
 }
 
-// hardLinks tracks files with several names: the first name seen, and whether the file was copied
-// again.
-type hardLinks struct {
-	first     map[Inode]string
-	rewritten map[Inode]bool
-}
-
-// add records a file's name if it has several, and returns the first name if one was recorded
-// earlier.
-func (l hardLinks) add(id Inode, name string, multiLink bool) (first string, seen bool) {
-	if first, seen = l.first[id]; !seen && multiLink {
-		l.first[id] = name
-	}
-	return first, seen
-}
-
-// isCurrent reports whether a file need not be copied again, and then records it in linked.
-func (m *Mirror) isCurrent(ctx context.Context, from *os.Root, name string, linked hardLinks, exact bool) bool {
-	now, multiLink, err := m.synced.Stat(from, name)
-	if err != nil || now.IsDir || !m.stamps[name].SameMetadata(now) || linked.rewritten[now.ID] {
+// isCurrent reports whether a file need not be copied again, and then records its name.
+func (p *mirrorPass) isCurrent(ctx context.Context, name string, info fs.FileInfo) bool {
+	var e Entry
+	e.SetStat(info)
+	now, before := p.synced.Stamp(&e), p.stamps[name]
+	if !before.SameMetadata(now) || p.rewritten[now.ID] {
 		return false
 	}
-	if _, compared := linked.first[now.ID]; exact && !compared && !m.stamps[name].SameContent(ctx, from, name) {
+	if now.IsDir {
+		return p.synced.tracked // otherwise its times may not show a change
+	}
+	if compared := len(p.names[now.ID]) > 0; p.exact && !compared && !before.SameContent(ctx, p.source, name) {
 		return false
 	}
-	linked.add(now.ID, name, multiLink)
+	if e.Links > 1 {
+		p.names[now.ID] = append(p.names[now.ID], name)
+	}
 	return true
 }
 
+// openParent prepares a file's directory for a change of its entries.
+func (p *mirrorPass) openParent(name string) error {
+	if dir := path.Dir(name); name != "." && p.dirs[dir] == nil {
+		return p.copyFile(dir)
+	}
+	return nil
+}
+
 // copyFile copies one file, and adds its stamp to next.
-func (m *Mirror) copyFile(from *os.Root, to *Destination, name string, next map[string]Stamp, dirs map[string]*tar.Header, linked hardLinks) error {
-	f, content, err := OpenEntry(from, name)
+func (p *mirrorPass) copyFile(name string) error {
+	f, content, err := OpenEntry(p.source, name)
 	if err != nil || f.Kind == 0 {
 		return err
 	}
-	if content != nil {
-		defer content.Close()
-	}
-	now := m.synced.Stamp(f)
+	defer content.Close()
+	now := p.synced.Stamp(f)
 	if f.Kind == tar.TypeDir {
-		next[name], dirs[name] = now, f.TarHeader()
-		if existing, err := fstree.Lstat(to.root, name); err == nil && existing.IsDir() {
-			return to.reopen(name, existing) // Update sets the final mode after the content
-		}
+		return p.copyDir(f, now)
 	}
-	first, multiLink := linked.add(f.ID, name, f.Links > 1)
-	if err := fstree.RemoveAllIn(to.root, name); err != nil {
+	if err := p.prepare(f, content); err != nil {
 		return err
 	}
-	if f.Kind == tar.TypeDir {
-		return to.Mkdir(dirs[name])
-	}
 	device := IsDevice(f.Kind)
-	linked.rewritten[f.ID] = f.Links > 1 // its other names must be linked again, even if they look unchanged
-	if multiLink && f.Links > 1 {
-		f.Kind, f.Target = tar.TypeLink, first
+	if earlier := p.names[f.ID]; f.Links > 1 {
+		p.names[f.ID] = append(earlier, name)
+		p.rewritten[f.ID] = true // its other names must be linked again, even if they look unchanged
+		if len(earlier) > 0 {
+			f.Kind, f.Target, now.Digest = tar.TypeLink, earlier[0], p.next[earlier[0]].Digest
+		}
 	}
-	next[name] = now
-	err = to.Create(f.TarHeader(), func(into *os.File) error {
-		extents, err := DataExtents(content, f.Size)
+	err = p.create(f, func(into *os.File) error { return p.copyContent(into, content, f.Size, &now) })
+	if device && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)) { // ErrNotExist is a hard link to a skipped device
+		p.skipped, err = append(p.skipped, name), nil
+	}
+	if err == nil {
+		p.next[name], p.stamps[name] = now, now
+	}
+	return err
+}
+
+// copyDir creates a directory, or lets an existing one be filled again. It gets its metadata last.
+func (p *mirrorPass) copyDir(f *Entry, now Stamp) error {
+	existing, err := fstree.Lstat(p.destination.root, f.Path)
+	exists, copied := err == nil && existing.IsDir(), p.stamps[f.Path].IsDir
+	if !exists {
+		if err := p.removeOld(f.Path); err != nil {
+			return err
+		}
+	}
+	h := f.TarHeader()
+	p.next[f.Path], p.stamps[f.Path], p.dirs[f.Path] = now, staleDir, h
+	if !exists {
+		return p.destination.Mkdir(h)
+	}
+	if err := p.destination.reopen(f.Path, existing); err != nil || !copied || p.destination.protocol != fstree.NoProtocol {
+		return err
+	}
+	return removeXattrs(p.destination.root, f.Path) // new files would inherit a default ACL
+}
+
+// staleDir is the stamp of a directory whose copy does not have the right metadata.
+var staleDir = Stamp{IsDir: true, Recent: true}
+
+func (p *mirrorPass) removeOld(name string) error {
+	if err := p.openParent(name); err != nil {
+		return err
+	}
+	delete(p.next, name)
+	delete(p.stamps, name)
+	return fstree.RemoveAllIn(p.destination.root, name)
+}
+
+// create replaces the copy of a file that is not a directory.
+func (p *mirrorPass) create(f *Entry, fill func(*os.File) error) error {
+	if err := p.removeOld(f.Path); err != nil {
+		return err
+	}
+	if p.stubs != nil {
+		return p.stubs.create(p.destination, f, fill)
+	}
+	return p.destination.Create(f.TarHeader(), fill)
+}
+
+// copyContent fills a regular file, and sets the digest of its stamp.
+func (p *mirrorPass) copyContent(into, content *os.File, size int64, stamp *Stamp) error {
+	needsDigest := stamp.NeedsDigest && !p.once
+	if !needsDigest && p.destination.protocol == fstree.NoProtocol && cloneFile(into, content) == nil {
+		if p.Copied != nil {
+			p.Copied(size)
+		}
+		return nil
+	}
+	extents, err := DataExtents(content, size)
+	if err != nil {
+		return err
+	}
+	var writer io.Writer = into                      // copies inside the kernel
+	if p.destination.protocol != fstree.NoProtocol { // a server that copies would check the permissions of root
+		writer = struct{ io.Writer }{into}
+	}
+	digester := NewDigester()
+	for _, s := range extents {
+		if _, err := content.Seek(s.Offset, io.SeekStart); err != nil {
+			return err
+		}
+		if _, err := into.Seek(s.Offset, io.SeekStart); err != nil {
+			return err
+		}
+		reader := io.LimitReader(content, s.Length)
+		if needsDigest {
+			reader = io.TeeReader(reader, io.NewOffsetWriter(digester, s.Offset))
+		}
+		copied, err := io.Copy(writer, reader)
 		if err != nil {
 			return err
 		}
-		var writer io.Writer = into           // copies inside the kernel
-		if to.protocol != fstree.NoProtocol { // a server that copies would check the permissions of root
-			writer = struct{ io.Writer }{into}
+		if p.Copied != nil {
+			p.Copied(copied)
 		}
-		digester := NewDigester()
-		for _, s := range extents {
-			if _, err := content.Seek(s.Offset, io.SeekStart); err != nil {
-				return err
-			}
-			if _, err := into.Seek(s.Offset, io.SeekStart); err != nil {
-				return err
-			}
-			reader := io.LimitReader(content, s.Length)
-			if now.NeedsDigest && !m.once {
-				reader = io.TeeReader(reader, io.NewOffsetWriter(digester, s.Offset))
-			}
-			copied, err := io.Copy(writer, reader)
-			if err != nil {
-				return err
-			}
-			if m.Copied != nil {
-				m.Copied(copied)
-			}
-		}
-		now.Digest = digester.Sum()
-		next[name] = now
-		return into.Truncate(f.Size)
-	})
-	if device && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)) { // ErrNotExist is a hard link to a skipped device
-		m.skipped = append(m.skipped, name)
-		return nil
 	}
-	return err
+	if needsDigest {
+		stamp.Digest = digester.Sum()
+	}
+	return into.Truncate(size)
 }

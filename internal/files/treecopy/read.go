@@ -57,27 +57,40 @@ type Extent struct{ Offset, Length int64 }
 type Inode struct{ device, number uint64 }
 
 // Walk visits dir and everything below it in name order. It visits an unreadable directory a second
-// time, with the error. Unlike fs.FS, it accepts names that are not UTF-8.
+// time, with the error. Unlike fs.FS, it accepts names that are not UTF-8. If visit returns fs.SkipDir
+// for a name below dir, only what is below that name is skipped.
 func Walk(root *os.Root, dir string, visit func(name string, err error) error) error {
 	if err := visit(dir, nil); err != nil {
 		return err
 	}
+	return walkBelow(root, dir, func(name string, _ fs.FileInfo, err error) error { return visit(name, err) })
+}
+
+// walkInfo is like Walk for a whole tree, and passes the metadata from the directory listings.
+func walkInfo(root *os.Root, visit func(name string, info fs.FileInfo, err error) error) error {
+	info, err := fstree.Lstat(root, ".")
+	if err := visit(".", info, err); err != nil {
+		return err
+	}
+	return walkBelow(root, ".", visit)
+}
+
+func walkBelow(root *os.Root, dir string, visit func(string, fs.FileInfo, error) error) error {
 	var entries []fs.DirEntry
 	err := fstree.AsOwnerIn(root, dir, func() (err error) {
 		entries, err = readDirSorted(root, dir, (*os.File).ReadDir)
 		return err
 	})
 	if err != nil {
-		return visit(dir, err)
+		return visit(dir, nil, err)
 	}
 	for _, entry := range entries {
 		name := path.Join(dir, entry.Name())
-		if entry.IsDir() {
-			err = Walk(root, name, visit)
-		} else {
-			err = visit(name, nil)
+		info, err := entry.Info() // a listing inside a root has read it already
+		if err = visit(name, info, err); err == nil && entry.IsDir() {
+			err = walkBelow(root, name, visit)
 		}
-		if err != nil {
+		if err != nil && err != fs.SkipDir {
 			return err
 		}
 	}
@@ -107,6 +120,17 @@ func readDirSorted(root *os.Root, name string, read func(*os.File, int) ([]fs.Di
 // IsDevice reports whether a tar type flag is that of a device file.
 func IsDevice(kind byte) bool { return kind == tar.TypeChar || kind == tar.TypeBlock }
 
+// UnixMode returns the permissions with the setuid, setgid and sticky bits, as tar stores them.
+func UnixMode(mode fs.FileMode) int64 {
+	bits := int64(mode.Perm())
+	for bit, is := range map[int64]fs.FileMode{0o4000: fs.ModeSetuid, 0o2000: fs.ModeSetgid, 0o1000: fs.ModeSticky} {
+		if mode&is != 0 {
+			bits |= bit
+		}
+	}
+	return bits
+}
+
 // OpenEntry returns a file's metadata, and opens it if it is a regular file or a directory. The
 // kind is 0 for a file that is skipped.
 func OpenEntry(root *os.Root, name string) (f *Entry, from *os.File, err error) {
@@ -119,12 +143,7 @@ func openEntry(root *os.Root, name string) (f *Entry, from *os.File, err error) 
 	if err != nil {
 		return nil, nil, err
 	}
-	f = &Entry{Path: name, Mode: int64(info.Mode().Perm()), ModTime: info.ModTime()}
-	for bit, is := range map[int64]fs.FileMode{0o4000: fs.ModeSetuid, 0o2000: fs.ModeSetgid, 0o1000: fs.ModeSticky} {
-		if info.Mode()&is != 0 {
-			f.Mode |= bit
-		}
-	}
+	f = &Entry{Path: name, Mode: UnixMode(info.Mode()), ModTime: info.ModTime()}
 	f.SetStat(info)
 	switch info.Mode().Type() {
 	case 0:

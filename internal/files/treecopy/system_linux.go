@@ -180,3 +180,20 @@ func startWriteback(f *os.File, from, length int64) {
 
 // dropCache evicts the clean pages of a file.
 func dropCache(f *os.File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
+
+// cloneFile makes an empty file share the blocks of another, if their file system has reflinks.
+func cloneFile(into, from *os.File) error { return unix.IoctlFileClone(int(into.Fd()), int(from.Fd())) }
+
+// removeXattrs removes those extended attributes of a directory that a copy includes.
+func removeXattrs(root *os.Root, dir string) error {
+	f, err := root.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	all, err := readXattrs(f)
+	for name := range all {
+		err = errors.Join(err, unix.Fremovexattr(int(f.Fd()), name))
+	}
+	return err
+}

@@ -34,3 +34,6 @@ func readXattrsByName(*os.Root, string) (map[string]string, error) { return nil,
 func setXattrByName(*os.Root, string, string, string) error        { return errors.ErrUnsupported }
 
 func dropCache(*os.File) {}
+
+func cloneFile(_, _ *os.File) error       { return errors.ErrUnsupported }
+func removeXattrs(*os.Root, string) error { return nil }
