@@ -30,11 +30,11 @@ var unwaitedGoroutines = map[string]string{
 	"server/internal/storage/volumes.startRecovery": "a restore outlives its request, and ends when it stalls",
 	"server/web.open": "it ends when the caller closes the response, unless a local disk hangs",
 
-	"agent/work/internal/nodevolumes.saveDetached": "a read of a suspended replica or a dead share cannot be canceled",
-	"agent/internal/storage/shares.guarded":        "a copy on a dead share cannot be canceled; no other starts until it ends",
-	"agent/internal/storage/shares.run":            "a helper on a dead share may not be killable; its slot stays taken",
-	"agent/internal/storage/shares.runCopier":      "it exits with the process, which must not wait for it",
-	"agent/supervise.watchdogLoop":                 "a flush to a dead share cannot be canceled; the watchdog then resets the host",
+	"agent/work/internal/nodevolumes.Save":    "a read of a suspended replica or a dead share cannot be canceled",
+	"agent/internal/storage/shares.guarded":   "a copy on a dead share cannot be canceled; no other starts until it ends",
+	"agent/internal/storage/shares.run":       "a helper on a dead share may not be killable; its slot stays taken",
+	"agent/internal/storage/shares.runCopier": "it exits with the process, which must not wait for it",
+	"agent/supervise.watchdogLoop":            "a flush to a dead share cannot be canceled; the watchdog then resets the host",
 
 	"e2e/internal/vm.Boot":                 "PowerCut waits for it",
 	"agent/supervise.newReaper":            "the forking thread exits with the process",

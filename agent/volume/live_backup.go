@@ -31,6 +31,9 @@ var ErrRemovedEarly = errors.New("was removed or renamed after the backup had re
 //
 // In tar, the last entry of a name wins, so the result is the volume as it was during the pause.
 type LiveBackup struct {
+	// Exclude can be set before the first step; see [Tree].
+	Exclude func(name string) bool
+
 	root    *os.Root
 	info    Info
 	out     *tailBuffer

@@ -52,6 +52,9 @@ func (b *LiveBackup) statFile(name string) (scannedFile, error) {
 func (b *LiveBackup) scanTree(ctx context.Context) (files []scannedFile, err error) {
 	counted := map[treecopy.Inode]bool{}
 	err = treecopy.Walk(b.root, ".", func(name string, err error) error {
+		if err := skipExcluded(b.Exclude, name); err != nil {
+			return err
+		}
 		var f scannedFile
 		if err = cmp.Or(err, context.Cause(ctx)); err == nil {
 			f, err = b.statFile(name)

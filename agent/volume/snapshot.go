@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path"
 	"path/filepath"
 	"syscall"
 
@@ -24,8 +25,11 @@ type Copy struct {
 
 // Copy prepares an empty snapshot of the volume. Update fills it, and Close removes it. The error
 // matches syscall.ENOSPC if the snapshot would not fit.
-func (m *Manager) Copy(v cluster.Volume) (*Copy, error) {
-	if free, used := freeBytes(m.scratchDir), diskUsage(v.HostPath); free >= 0 && free < used+used/10 {
+func (m *Manager) Copy(v cluster.Volume) (*Copy, error) { return m.CopyWithout(v, nil) }
+
+// CopyWithout is like Copy, and leaves out what exclude selects; see [Tree].
+func (m *Manager) CopyWithout(v cluster.Volume, exclude func(name string) bool) (*Copy, error) {
+	if free, used := freeBytes(m.scratchDir), diskUsageWithout(v.HostPath, ".", exclude); free >= 0 && free < used+used/10 {
 		return nil, cluster.Errorf(cluster.CodeRejected, "copy volume %q: it needs %d MB, but only %d MB are free in %s: %w",
 			v.Name, used>>20, free>>20, m.scratchDir, syscall.ENOSPC)
 	}
@@ -33,16 +37,26 @@ func (m *Manager) Copy(v cluster.Volume) (*Copy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("copy volume %q: %w", v.Name, err)
 	}
-	return &Copy{dir: to, mirror: treecopy.NewMirror(v.HostPath, to)}, nil
+	mirror := treecopy.NewMirror(v.HostPath, to)
+	mirror.Exclude = exclude
+	return &Copy{dir: to, mirror: mirror}, nil
 }
 
 // diskUsage returns the disk space that the files in dir use, in bytes.
-func diskUsage(dir string) (used int64) {
+func diskUsage(dir string) int64 { return diskUsageWithout(dir, ".", nil) }
+
+// diskUsageWithout is diskUsage for the directory with that name in top.
+func diskUsageWithout(top, name string, exclude func(string) bool) (used int64) {
+	dir := filepath.Join(top, name)
 	_ = fstree.AsOwner(dir, func() error { // the copy reports unreadable files
 		entries, err := os.ReadDir(dir)
 		for _, entry := range entries {
+			child := path.Join(name, entry.Name())
+			if skipExcluded(exclude, child) != nil {
+				continue
+			}
 			if entry.IsDir() {
-				used += diskUsage(filepath.Join(dir, entry.Name()))
+				used += diskUsageWithout(top, child, exclude)
 			} else if info, err := entry.Info(); err == nil && info.Mode().IsRegular() {
 				used += allocatedBytes(info)
 			}

@@ -39,7 +39,8 @@ func (x inodeIndex) add(h *tar.Header, position int) storedInode {
 	return inode
 }
 
-func errNoSuchPath(name filetree.Name) error {
+// NoSuchPath returns the error for a path that a backup does not have.
+func NoSuchPath(name filetree.Name) error {
 	return cluster.Errorf(cluster.CodeNotFound, "the backup has no file or directory %.300q: `cluster backup files` lists them", name)
 }
 
@@ -59,7 +60,7 @@ func ListBackup(ctx context.Context, from io.Reader, name filetree.Name) ([]file
 		return nil, err
 	}
 	if len(found) == 0 {
-		return nil, errNoSuchPath(name)
+		return nil, NoSuchPath(name)
 	}
 	if found[name].IsDir() {
 		delete(found, name)
@@ -81,7 +82,7 @@ func ExtractPath(ctx context.Context, to io.Writer, open func() (io.ReadCloser, 
 		return "", err
 	}
 	if !x.found {
-		return "", errNoSuchPath(name)
+		return "", NoSuchPath(name)
 	}
 	for _, dir := range slices.Sorted(maps.Keys(x.dirs)) {
 		if err := x.write(x.dirs[dir], dir, nil); err != nil {

@@ -2,12 +2,14 @@ package volume
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"hash"
 	"io"
+	"io/fs"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/fstree"
@@ -58,27 +60,42 @@ func Write(ctx context.Context, to io.Writer, dir string) (Sum, error) {
 
 // WriteBackup is like Write, and also records the access modes of the volume; see [Info].
 func WriteBackup(ctx context.Context, to io.Writer, dir string, v cluster.Volume) (Sum, error) {
-	return WriteWithInfo(ctx, to, dir, InfoOf(v, cluster.ID{}))
+	return Tree{Dir: dir, Info: InfoOf(v, cluster.ID{})}.Write(ctx, to)
 }
 
-// WriteWithInfo is like Write, and records info with the size of dir.
-func WriteWithInfo(ctx context.Context, to io.Writer, dir string, info Info) (Sum, error) {
-	root, err := fstree.OpenRoot(dir)
+// Tree is a directory to write as a backup stream.
+type Tree struct {
+	Dir     string
+	Info    Info                   // without the size
+	Exclude func(name string) bool // reports whether a file, or a directory with its content, is left out
+	// Consume removes each file once it is written, so that a restore from a temporary directory needs
+	// space for only one copy.
+	Consume bool
+}
+
+// Write is like the function Write.
+func (t Tree) Write(ctx context.Context, to io.Writer) (Sum, error) {
+	root, err := fstree.OpenRoot(t.Dir)
 	if err != nil {
 		return Sum{}, fmt.Errorf("read volume: %w", err)
 	}
 	defer root.Close()
 	w := newStreamWriter(to)
-	info.Size = diskUsage(dir)
-	if err := w.writeMagic(info); err != nil {
+	t.Info.Size = diskUsageWithout(t.Dir, ".", t.Exclude)
+	if err := w.writeMagic(t.Info); err != nil {
 		return Sum{}, err
 	}
 	err = treecopy.Walk(root, ".", func(name string, err error) error {
-		if err == nil {
-			err = context.Cause(ctx)
+		if err = cmp.Or(err, context.Cause(ctx), skipExcluded(t.Exclude, name)); err != nil {
+			return err
 		}
-		if err == nil {
-			err = w.WriteEntry(root, name)
+		e, content, err := treecopy.OpenEntry(root, name)
+		if err != nil || e.Kind == 0 {
+			return err
+		}
+		defer content.Close()
+		if err = w.WriteFile(e, content); err == nil && t.Consume && e.Kind == tar.TypeReg && e.Links == 1 {
+			_ = root.Remove(name) // otherwise it goes with the directory
 		}
 		return err
 	})
@@ -86,6 +103,14 @@ func WriteWithInfo(ctx context.Context, to io.Writer, dir string, info Info) (Su
 		return Sum{}, fmt.Errorf("read volume: %w", err)
 	}
 	return w.writeTrailer()
+}
+
+// skipExcluded returns fs.SkipDir for an excluded name. exclude can be nil.
+func skipExcluded(exclude func(string) bool, name string) error {
+	if exclude != nil && name != "." && exclude(name) {
+		return fs.SkipDir
+	}
+	return nil
 }
 
 func newStreamWriter(to io.Writer) *streamWriter {

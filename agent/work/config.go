@@ -95,35 +95,37 @@ type Config struct {
 	TLSEnabled bool   // the API uses HTTPS
 
 	// for published ports; "": the source address of the default route, else 127.0.0.1
-	Address         string
-	Total           cluster.Capacity         // non-zero values override the detected capacity
-	MemoryLimit     int64                    // of the node's cgroup, in bytes; caps the detected memory; 0: none
-	Clock           *hostclock.Clock         // task schedules wait while it is behind; nil is always trusted
-	Reserved        cluster.Capacity         // withheld from the scheduler
-	ReservedCores   []int                    // cores that no task is pinned to
-	ReservedPorts   string                   // ports withheld from the scheduler, such as "22,80-90"
-	MinDynamicPort  int                      // 0: 20000
-	MaxDynamicPort  int                      // 0: 32000
-	Attributes      map[string]string        // extra attributes; they override detected ones
-	Drivers         map[string]driver.Driver // by name
-	OtherNames      map[string]string        // maps each alias in Drivers to the driver's primary name
-	Control         ServerClient
-	Artifacts       artifact.Config       // limits and rules for artifact downloads
-	Volumes         []cluster.HostVolume  // host volumes that jobs may mount; each must exist
-	HostNetworks    []cluster.HostNetwork // host networks that jobs may use; their addresses are detected
-	VolumeDir       string                // for dynamic volumes; "" disables them
-	DataDirs        []string              // other directories that tasks depend on; nil disables all disk checks
-	Movers          VolumeMigrator        // nil disables volume migration
-	Replicas        Replicas              // nil disables replicated volumes; requires VolumeDir
-	Shares          Shares                // nil disables shared volumes; requires VolumeDir
-	Networks        Networks              // nil disables bridge networking
-	FirewallWarning func() string         // why a firewall blocks bridge networks, or ""; nil: never
-	Resolvers       func() []netip.Addr   // DNS servers for allocations with their own network; nil: none
-	Routes          func() []netip.Prefix // the host's routes, except those to allocations; nil: not reported
-	MachineFiles    bool                  // templates may read any file on the host
-	TaskAPI         TaskAPI               // nil: tasks get no API socket
-	Fence           Fence                 // nil: tasks of groups with stop_on_client_after are not started
-	StopPolicies    StopPolicies          // nil if nothing stops tasks at a host shutdown
+	Address        string
+	Total          cluster.Capacity  // non-zero values override the detected capacity
+	MemoryLimit    int64             // of the node's cgroup, in bytes; caps the detected memory; 0: none
+	Clock          *hostclock.Clock  // task schedules wait while it is behind; nil is always trusted
+	Reserved       cluster.Capacity  // withheld from the scheduler
+	ReservedCores  []int             // cores that no task is pinned to
+	ReservedPorts  string            // ports withheld from the scheduler, such as "22,80-90"
+	MinDynamicPort int               // 0: 20000
+	MaxDynamicPort int               // 0: 32000
+	Attributes     map[string]string // extra attributes; they override detected ones
+	// DetectAttributes, if set, is called at the start and every 30 seconds. "" removes an attribute.
+	DetectAttributes func(context.Context) map[string]string
+	Drivers          map[string]driver.Driver // by name
+	OtherNames       map[string]string        // maps each alias in Drivers to the driver's primary name
+	Control          ServerClient
+	Artifacts        artifact.Config       // limits and rules for artifact downloads
+	Volumes          []cluster.HostVolume  // host volumes that jobs may mount; each must exist
+	HostNetworks     []cluster.HostNetwork // host networks that jobs may use; their addresses are detected
+	VolumeDir        string                // for dynamic volumes; "" disables them
+	DataDirs         []string              // other directories that tasks depend on; nil disables all disk checks
+	Movers           VolumeMigrator        // nil disables volume migration
+	Replicas         Replicas              // nil disables replicated volumes; requires VolumeDir
+	Shares           Shares                // nil disables shared volumes; requires VolumeDir
+	Networks         Networks              // nil disables bridge networking
+	FirewallWarning  func() string         // why a firewall blocks bridge networks, or ""; nil: never
+	Resolvers        func() []netip.Addr   // DNS servers for allocations with their own network; nil: none
+	Routes           func() []netip.Prefix // the host's routes, except those to allocations; nil: not reported
+	MachineFiles     bool                  // templates may read any file on the host
+	TaskAPI          TaskAPI               // nil: tasks get no API socket
+	Fence            Fence                 // nil: tasks of groups with stop_on_client_after are not started
+	StopPolicies     StopPolicies          // nil if nothing stops tasks at a host shutdown
 
 	interfaces []net.Interface // replace the host's in tests
 

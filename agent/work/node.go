@@ -482,7 +482,7 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 			}
 		})
 	}
-	n.fingerprintReplication(ctx)
+	n.fingerprintStorage(ctx)
 	all := make(chan struct{})
 	drivers.Go(func() { firstRound.Wait(); close(all) })
 	timer := time.NewTimer(grace)
@@ -501,7 +501,7 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 			warning := n.config.FirewallWarning()
 			n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return fingerprint.WithFirewallWarning(self, warning) })
 		}
-		n.fingerprintReplication(ctx)
+		n.fingerprintStorage(ctx)
 		found := fingerprint.FindDevices("/")
 		n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return fingerprint.WithDevices(self, found) })
 	}

@@ -97,7 +97,7 @@ func (n *Node) serveBackup(v cluster.Volume, w http.ResponseWriter, r *http.Requ
 		return cluster.Errorf(cluster.CodeInvalid, "parameter max_pause must be a duration such as 5m, not %.40q", text)
 	}
 	response := &archiveResponse{w: w}
-	if err = n.volumes.Save(r.Context(), v, response, maxPause); err == nil || !response.started {
+	if err = n.volumes.Save(r.Context(), v, response, BackupOptions{MaxPause: maxPause}); err == nil || !response.started {
 		return err
 	}
 	n.log.Warn("cannot read the whole volume", "volume", v.Name, "err", err)

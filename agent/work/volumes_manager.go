@@ -27,11 +27,39 @@ func (n *Node) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) e
 // BackUpVolume is like SaveVolume, and fails with ErrPauseLimit instead of pausing tasks for longer
 // than maxPause. 0 selects the default.
 func (n *Node) BackUpVolume(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
+	return n.ArchiveVolume(ctx, v, to, BackupOptions{MaxPause: maxPause})
+}
+
+// BackupOptions are the settings of one backup.
+type BackupOptions = nodevolumes.BackupOptions
+
+// PauseTicket is one backup's part in a pause that several share.
+type PauseTicket = nodevolumes.PauseTicket
+
+// VolumeReader copies a volume's directory. It calls pause once, and ends the copy in update.
+type VolumeReader = nodevolumes.VolumeReader
+
+// SharePause returns a ticket for each of n concurrent backups.
+func SharePause(n int) []*PauseTicket { return nodevolumes.SharePause(n) }
+
+// ArchiveVolume is SaveVolume with options.
+func (n *Node) ArchiveVolume(ctx context.Context, v cluster.Volume, to io.Writer, opts BackupOptions) error {
 	if err := n.volumes.CheckIntact(v); err != nil {
 		return err
 	}
-	return n.volumes.Save(ctx, v, to, maxPause)
+	return n.volumes.Save(ctx, v, to, opts)
 }
+
+// ReadVolume lets a backup program read the volume. If it fails, read may still be running.
+func (n *Node) ReadVolume(ctx context.Context, v cluster.Volume, opts BackupOptions, read VolumeReader) error {
+	if err := n.volumes.CheckIntact(v); err != nil {
+		return err
+	}
+	return n.volumes.Read(ctx, v, opts, read)
+}
+
+// VolumesUsedWith returns the other volumes of the allocations that use v.
+func (n *Node) VolumesUsedWith(v cluster.Volume) []cluster.Volume { return n.volumes.UsedWith(v) }
 
 // Volume returns one of this node's dynamic volumes. The error has CodeNotFound if there is none.
 func (n *Node) Volume(id cluster.ID) (cluster.Volume, error) {

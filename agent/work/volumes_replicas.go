@@ -30,11 +30,17 @@ type ReplicaHost interface {
 	Publish()
 }
 
-func (n *Node) fingerprintReplication(ctx context.Context) {
-	if n.config.Replicas == nil {
-		return
+// fingerprintStorage updates the attributes about replication, and those of Config.DetectAttributes.
+func (n *Node) fingerprintStorage(ctx context.Context) {
+	if n.config.Replicas != nil {
+		n.setAttributes(ctx, n.config.Replicas.Attributes(ctx))
 	}
-	attributes := n.config.Replicas.Attributes(ctx)
+	if n.config.DetectAttributes != nil {
+		n.setAttributes(ctx, n.config.DetectAttributes(ctx))
+	}
+}
+
+func (n *Node) setAttributes(ctx context.Context, attributes map[string]string) {
 	n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
 		next := *self
 		next.Attributes = maps.Clone(self.Attributes)

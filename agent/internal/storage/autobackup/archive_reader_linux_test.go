@@ -22,7 +22,7 @@ func TestBackupOfUnprovenOriginNeedsAnOperator(t *testing.T) {
 		{Namespace: "shop"}, {}, {Namespace: "bank", Cluster: own}} {
 		names = append(names, archive.NameFor(&cluster.Volume{Name: "data", ID: cluster.ID{byte(i + 1)}}, hourOfDay(9-i)))
 		_, err := at.Save(t.Context(), names[i], func(w io.Writer) error {
-			_, err := volume.WriteWithInfo(t.Context(), w, t.TempDir(), info)
+			_, err := volume.Tree{Dir: t.TempDir(), Info: info}.Write(t.Context(), w)
 			return err
 		})
 		if err != nil {

@@ -34,6 +34,28 @@ func (m *Manager) volumeUsers(v cluster.Volume) (all []Alloc) {
 	return all
 }
 
+// usersOf returns the unfinished allocations that use any of the volumes, each once.
+func (m *Manager) usersOf(volumes []cluster.Volume) (all []Alloc) {
+	for _, v := range volumes {
+		for _, a := range m.volumeUsers(v) {
+			if !slices.ContainsFunc(all, func(other Alloc) bool { return other.ID == a.ID }) {
+				all = append(all, a)
+			}
+		}
+	}
+	return all
+}
+
+// UsedWith returns the other volumes of List that the volume's allocations use.
+func (m *Manager) UsedWith(v cluster.Volume) []cluster.Volume {
+	users := m.volumeUsers(v)
+	return slices.DeleteFunc(m.List(), func(other cluster.Volume) bool {
+		return other.ID == v.ID || !slices.ContainsFunc(m.volumeUsers(other), func(a Alloc) bool {
+			return slices.ContainsFunc(users, func(user Alloc) bool { return user.ID == a.ID })
+		})
+	})
+}
+
 // cleanupTimeout limits the wait for drivers to remove the exited tasks of a volume's allocations.
 const cleanupTimeout = 10 * time.Second
 

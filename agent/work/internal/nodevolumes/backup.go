@@ -15,14 +15,6 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Tasks are frozen briefly while their volume is copied for a backup. A task that mounts the volume
-// can define actions with these names to run before and after. What the first one writes is
-// included in the copy.
-const (
-	beforeBackupAction = "before-backup"
-	afterBackupAction  = "after-backup"
-)
-
 // defaultMaxPause limits the pause of a backup without a local copy, which can depend on the speed of
 // the destination.
 const defaultMaxPause = 30 * time.Second
@@ -30,25 +22,47 @@ const defaultMaxPause = 30 * time.Second
 // ErrPauseLimit matches the error of a backup that would have paused tasks for too long.
 var ErrPauseLimit = errors.New("its tasks would have been paused for too long")
 
-// Save writes a point-in-time archive of the volume. If tasks use the volume, it is copied locally
-// first, unless that does not fit. maxPause limits how long they are paused. 0 means no limit with a
-// local copy, and defaultMaxPause without one.
-func (m *Manager) Save(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
-	if !m.isReplicated(v.ID) && !m.isShared(v.ID) {
-		return m.using(ctx, v.ID, cluster.ClaimBackup, func(ctx context.Context, own *Manager) error { return own.save(ctx, v, to, maxPause) })
-	}
-	return m.saveDetached(ctx, v, to, maxPause)
+// BackupOptions are the settings of one backup. The zero value selects the defaults.
+type BackupOptions struct {
+	// MaxPause limits how long tasks are paused. 0 means no limit with a local copy, and defaultMaxPause
+	// without one.
+	MaxPause time.Duration
+	Exclude  func(name string) bool // reports whether a file, or a directory with its content, is left out
+	Pause    *PauseTicket           // shares the pause with the backups of other volumes
+	Paused   func(time.Duration)    // is called with the duration of a pause that has succeeded
 }
 
-func (m *Manager) save(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
+// Save writes a point-in-time archive of the volume. If tasks use the volume, it is copied locally
+// first, unless that does not fit.
+func (m *Manager) Save(ctx context.Context, v cluster.Volume, to io.Writer, opts BackupOptions) error {
+	defer opts.Pause.Leave()
+	if !m.isReplicated(v.ID) && !m.isShared(v.ID) {
+		return m.using(ctx, v.ID, cluster.ClaimBackup, func(ctx context.Context, own *Manager) error { return own.save(ctx, v, to, opts) })
+	}
+	from, pipe := io.Pipe() // nothing may be written after an error
+	defer from.Close()
+	go func() {
+		pipe.CloseWithError(m.detached(ctx, v, func(ctx context.Context, own *Manager) error { return own.save(ctx, v, pipe, opts) }))
+	}()
+	_, err := io.Copy(to, from)
+	return err
+}
+
+// checkReadable returns the volume with its current path, and the failure of its disk, if it can be read.
+func (m *Manager) checkReadable(v cluster.Volume) (cluster.Volume, cluster.DiskFailure, error) {
 	if stored, err := m.store.Volume(v.ID); err == nil { // it may have been converted since the caller looked it up
 		v.HostPath = stored.HostPath
 	}
 	failure := m.ownFailure(v)
 	if failure.Kind == cluster.DiskHung {
-		return cluster.Errorf(cluster.CodeRejected, "back up volume %q: %s: %s", v.Name, failure, failure.Repair())
+		return v, failure, cluster.Errorf(cluster.CodeRejected, "back up volume %q: %s: %s", v.Name, failure, failure.Repair())
 	}
-	if err := m.store.Readable(v.ID); err != nil {
+	return v, failure, m.store.Readable(v.ID)
+}
+
+func (m *Manager) save(ctx context.Context, v cluster.Volume, to io.Writer, opts BackupOptions) error {
+	v, failure, err := m.checkReadable(v)
+	if err != nil {
 		return err
 	}
 	if failure.Kind == cluster.DiskReadOnly {
@@ -57,7 +71,8 @@ func (m *Manager) save(ctx context.Context, v cluster.Volume, to io.Writer, maxP
 	release, err := m.holdUnused(v, "it is being copied")
 	if err == nil {
 		defer release()
-		_, err = volume.WriteWithInfo(ctx, to, v.HostPath, volume.InfoOf(v, m.clusterID))
+		opts.Pause.Leave()
+		_, err = volume.Tree{Dir: v.HostPath, Info: volume.InfoOf(v, m.clusterID), Exclude: opts.Exclude}.Write(ctx, to)
 		return err
 	}
 	if cluster.CodeOf(err) != cluster.CodeRejected { // an error other than "in use"
@@ -66,34 +81,33 @@ func (m *Manager) save(ctx context.Context, v cluster.Volume, to io.Writer, maxP
 	if _, err := m.runningWriters(v); err != nil { // before the copy and the hooks, so that a retry is cheap
 		return err
 	}
-	copied, err := m.copyVolume(ctx, v, maxPause)
+	copied, err := m.copyVolume(ctx, v, opts)
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		m.log.Info("backing up volume without a local copy", "volume", v.Name, "err", err)
-		return m.saveLive(ctx, v, to, cmp.Or(maxPause, defaultMaxPause))
-	case errors.Is(err, ErrPauseLimit):
-		return cluster.Errorf(cluster.CodeRejected, "back up volume %q: %w, and were resumed after %v: "+longerPauseAdvice, v.Name, err, maxPause, 2*maxPause)
+		opts.MaxPause = cmp.Or(opts.MaxPause, defaultMaxPause)
+		return m.saveLive(ctx, v, to, opts)
 	case err != nil:
-		return err
+		return explainPauseLimit(v, err, opts.MaxPause)
 	}
 	defer func() {
 		if err := copied.Close(); err != nil {
 			m.log.Warn("cannot remove a temporary volume copy; it is removed when the agent restarts", "volume", v.Name, "err", err)
 		}
 	}()
-	_, err = volume.WriteWithInfo(ctx, to, copied.Dir(), volume.InfoOf(v, m.clusterID))
+	_, err = volume.Tree{Dir: copied.Dir(), Info: volume.InfoOf(v, m.clusterID)}.Write(ctx, to)
 	return err
 }
 
 // copyVolume copies a volume in use: first while its tasks run, then the remaining changes while
 // they are frozen.
-func (m *Manager) copyVolume(ctx context.Context, v cluster.Volume, maxPause time.Duration) (*volume.Copy, error) {
-	copied, err := m.store.Copy(v)
+func (m *Manager) copyVolume(ctx context.Context, v cluster.Volume, opts BackupOptions) (*volume.Copy, error) {
+	copied, err := m.store.CopyWithout(v, opts.Exclude)
 	if err != nil {
 		return nil, err
 	}
 	if err = copied.Update(ctx); err == nil {
-		err = m.whilePaused(ctx, v, maxPause, copied.Update)
+		err = m.whilePaused(ctx, v, opts, copied.Update)
 	}
 	if err != nil {
 		return nil, errors.Join(err, copied.Close())
@@ -104,46 +118,31 @@ func (m *Manager) copyVolume(ctx context.Context, v cluster.Volume, maxPause tim
 	return copied, nil
 }
 
-// whilePaused calls read while the volume's tasks are frozen, between their backup hooks. The tasks
-// resume as soon as the limit has passed, unless it is 0, or the backup is canceled. That does not
-// wait for read, which may be blocked by a stalled destination.
-func (m *Manager) whilePaused(ctx context.Context, v cluster.Volume, limit time.Duration, read func(context.Context) error) error {
-	afterBackup := func() error { return m.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction) }
-	if err := m.runBackupHooks(ctx, v, beforeBackupAction); err != nil {
-		return errors.Join(err, afterBackup())
-	}
-	thaw, err := m.Freeze(ctx, v)
-	if err != nil {
-		return errors.Join(err, thaw(), afterBackup())
-	}
-	start := time.Now()
-	paused, end := context.WithCancelCause(ctx)
-	defer context.AfterFunc(m.host.Context(), func() { end(errors.New("the agent is stopping")) })()
-	if limit > 0 {
-		defer time.AfterFunc(limit, func() { end(ErrPauseLimit) }).Stop()
-	}
-	resumed := make(chan error, 1)
-	context.AfterFunc(paused, func() { resumed <- errors.Join(thaw(), afterBackup()) })
-	err = read(paused)
-	if err = cmp.Or(context.Cause(paused), err); err == nil { // what was read after the tasks resumed is inconsistent
-		m.log.Info("copied volume while its tasks were paused", "volume", v.Name, "for", time.Since(start).Round(time.Millisecond))
-	}
-	end(nil)
-	return errors.Join(err, <-resumed)
+// Read lets a backup program read the volume's directory. read must call pause once, and must end the
+// copy in update; the tasks are frozen meanwhile. If Read fails, read may still be running.
+func (m *Manager) Read(ctx context.Context, v cluster.Volume, opts BackupOptions, read VolumeReader) error {
+	defer opts.Pause.Leave()
+	return m.detached(ctx, v, func(ctx context.Context, own *Manager) error {
+		v, _, err := own.checkReadable(v)
+		if err == nil {
+			_, err = own.runningWriters(v) // before the copy and the hooks, so that a retry is cheap
+		}
+		if err != nil {
+			return err
+		}
+		err = read(ctx, v.HostPath, func(update func(context.Context) error) error { return own.whilePaused(ctx, v, opts, update) })
+		return explainPauseLimit(v, err, opts.MaxPause)
+	})
 }
 
-// runBackupHooks runs the named action in each running task of the volume's users that defines it
-// and mounts a volume.
-func (m *Manager) runBackupHooks(ctx context.Context, v cluster.Volume, action string) error {
-	for _, a := range m.volumeUsers(v) {
-		for _, t := range a.ActiveTasks() {
-			if t.Starting || !a.Group().MountsPersistentVolume(t.Spec) || t.Spec.Action(action) == nil {
-				continue
-			}
-			if err := t.RunAction(ctx, action); err != nil {
-				return cluster.Errorf(cluster.CodeRejected, "copy volume %q: action %q of task %q: %w", v.Name, action, t.Spec.Name, err)
-			}
-		}
+// VolumeReader is the argument of [Manager.Read].
+type VolumeReader func(ctx context.Context, dir string, pause func(update func(context.Context) error) error) error
+
+func explainPauseLimit(v cluster.Volume, err error, limit time.Duration) error {
+	if !errors.Is(err, ErrPauseLimit) {
+		return err
 	}
-	return nil
+	limit = cmp.Or(limit, defaultMaxPause) // that of another volume in the pause
+	return cluster.Errorf(cluster.CodeRejected, "back up volume %q: %w, and were resumed after %v: "+longerPauseAdvice,
+		v.Name, ErrPauseLimit, limit, 2*limit)
 }

@@ -38,7 +38,7 @@ func backUpFailedVolume(t *testing.T, kind cluster.DiskFailureKind) (archive str
 	host := failedHost{writerHost{ctx: t.Context()}, cluster.VolumeFailure{ID: v.ID, DiskFailure: cluster.DiskFailure{Kind: kind}}}
 	m := New(Config{Host: host, Store: store, StateDir: filepath.Join(t.TempDir(), "missing"), Logger: slog.New(slog.DiscardHandler)})
 	var out bytes.Buffer
-	err = m.Save(t.Context(), v, &out, 0)
+	err = m.Save(t.Context(), v, &out, BackupOptions{})
 	return out.String(), err
 }
 

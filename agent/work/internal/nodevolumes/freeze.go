@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/files/atomicfile"
@@ -48,10 +49,10 @@ func (m *Manager) WasPausedSince(alloc cluster.ID, since time.Time) bool {
 	return p != nil && slices.Contains(p.allocs, alloc) && (p.end.IsZero() || p.end.After(since))
 }
 
-// runningWriters returns the running tasks that may write to the volume. It fails with
+// runningWriters returns the running tasks that may write to the volumes. It fails with
 // ErrTaskStarting while one is starting, which cannot be frozen yet.
-func (m *Manager) runningWriters(v cluster.Volume) (all []frozenTask, err error) {
-	for _, a := range m.volumeUsers(v) {
+func (m *Manager) runningWriters(volumes ...cluster.Volume) (all []frozenTask, err error) {
+	for _, a := range m.usersOf(volumes) {
 		for _, t := range a.ActiveTasks() {
 			switch {
 			case !a.Group().MountsPersistentVolume(t.Spec):
@@ -59,7 +60,7 @@ func (m *Manager) runningWriters(v cluster.Volume) (all []frozenTask, err error)
 				all = append(all, frozenTask{t.Spec.Driver, t.ID})
 			default: // it may already have the volume, and could write at any moment
 				return nil, cluster.Errorf(cluster.CodeUnavailable, "copy volume %q: task %q of allocation %s is starting: %w",
-					v.Name, t.Spec.Name, a.ID.Short(), ErrTaskStarting)
+					volumes[0].Name, t.Spec.Name, a.ID.Short(), ErrTaskStarting)
 			}
 		}
 	}
@@ -69,12 +70,27 @@ func (m *Manager) runningWriters(v cluster.Volume) (all []frozenTask, err error)
 // Freeze freezes the tasks that use the volume, and keeps others from starting with it. The caller
 // must call thaw, even after an error.
 func (m *Manager) Freeze(ctx context.Context, v cluster.Volume) (thaw func() error, err error) {
-	noop := func() error { return nil }
-	release, err := m.store.Hold(v.ID, "it is being copied")
-	if err != nil {
-		return noop, err
+	return m.freeze(ctx, []*volume.Manager{m.store}, []cluster.Volume{v})
+}
+
+// freeze is Freeze for several volumes, each in its store.
+func (m *Manager) freeze(ctx context.Context, stores []*volume.Manager, volumes []cluster.Volume) (thaw func() error, err error) {
+	noop, v := func() error { return nil }, volumes[0]
+	var holds []func()
+	release := func() {
+		for _, release := range holds {
+			release()
+		}
 	}
-	all, err := m.runningWriters(v)
+	for i, store := range stores {
+		hold, err := store.Hold(volumes[i].ID, "it is being copied")
+		if err != nil {
+			release()
+			return noop, err
+		}
+		holds = append(holds, hold)
+	}
+	all, err := m.runningWriters(volumes...)
 	if err != nil {
 		release()
 		return noop, err
@@ -82,7 +98,7 @@ func (m *Manager) Freeze(ctx context.Context, v cluster.Volume) (thaw func() err
 	m.freezeMu.Lock()
 	others := m.loadFrozen()
 	var allocs []cluster.ID
-	for _, a := range m.volumeUsers(v) {
+	for _, a := range m.usersOf(volumes) {
 		allocs = append(allocs, a.ID)
 	}
 	m.paused.Store(&pause{allocs: allocs})

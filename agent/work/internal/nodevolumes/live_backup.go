@@ -18,20 +18,22 @@ const longerPauseAdvice = "allow a longer pause with -max-pause=%v, or with max_
 
 // saveLive writes a [volume.LiveBackup]. If that has failed because the tasks remove old files, later
 // backups read the whole volume during the pause, for as long as that fits in maxPause.
-func (m *Manager) saveLive(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
+func (m *Manager) saveLive(ctx context.Context, v cluster.Volume, to io.Writer, opts BackupOptions) error {
+	maxPause := opts.MaxPause
 	b, err := m.store.NewLiveBackup(to, v)
 	if err != nil {
 		return err
 	}
 	defer b.Close()
 	b.RecordCluster(m.clusterID)
+	b.Exclude = opts.Exclude
 	start := time.Now()
 	if needed, known := m.fullPauses.Load(v.ID); !known || needed.(time.Duration) > maxPause {
 		err = b.WriteSettled(ctx)
 	}
 	fullPause := time.Since(start)
 	if err == nil {
-		err = m.whilePaused(ctx, v, maxPause, b.WriteRest)
+		err = m.whilePaused(ctx, v, opts, b.WriteRest)
 	}
 	switch {
 	case err == nil:

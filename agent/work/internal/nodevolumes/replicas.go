@@ -6,9 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"slices"
-	"time"
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
@@ -121,19 +119,20 @@ func (m *Manager) using(ctx context.Context, id cluster.ID, claim cluster.ClaimM
 	return cmp.Or(context.Cause(lease), err)
 }
 
-// saveDetached returns as soon as the backup is canceled, even if a read waits for a suspended replica
-// or a dead share. Otherwise that volume would delay the scheduled backups of all others.
-func (m *Manager) saveDetached(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
-	from, pipe := io.Pipe()
-	defer from.Close()
-	go func() {
-		pipe.CloseWithError(m.using(ctx, v.ID, cluster.ClaimBackup, func(ctx context.Context, own *Manager) error {
-			defer context.AfterFunc(ctx, func() { pipe.CloseWithError(context.Cause(ctx)) })()
-			return own.save(ctx, v, pipe, maxPause)
-		}))
+// detached runs a backup. It returns as soon as that is canceled, even if a read waits for a suspended
+// replica or a dead share. Otherwise that volume would delay the scheduled backups of all others.
+func (m *Manager) detached(ctx context.Context, v cluster.Volume, run func(context.Context, *Manager) error) error {
+	result := make(chan error, 2)
+	mayHang := m.isReplicated(v.ID) || m.isShared(v.ID)
+	go func() { // ends with run
+		result <- m.using(ctx, v.ID, cluster.ClaimBackup, func(ctx context.Context, own *Manager) error {
+			if mayHang {
+				defer context.AfterFunc(ctx, func() { result <- context.Cause(ctx) })()
+			}
+			return run(ctx, own)
+		})
 	}()
-	_, err := io.Copy(to, from)
-	return err
+	return <-result
 }
 
 // TaskVolume is a volume for a task that is starting.
