@@ -264,6 +264,7 @@ var textMatchers = map[string]string{
 	"docker.startError":        "Docker Engine's errors",
 	"docker.isVersionMismatch": "Docker Engine's errors",
 	"docker.loadImage":         "Docker Engine's errors",
+	"restic.add":               "display only: it drops the stack traces in restic's errors",
 	"volume.streamError":       "display only: it avoids repeating a prefix",
 	"cluster.explainWait":      "display only: it repeats the command that a notice suggests",
 }

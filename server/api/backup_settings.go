@@ -33,11 +33,33 @@ func backupSettingsRoutes() []Route {
 
 // DestinationSettings are the settings of a backup destination that are not secret.
 type DestinationSettings struct {
-	Location        string   // s3://BUCKET/PREFIX, or the absolute path of a directory on the nodes
+	// Location is s3://BUCKET/PREFIX, or the absolute path of a directory on the nodes. For restic, it can
+	// also start with sftp: or rest:.
+	Location        string
 	Endpoint        string   `json:",omitempty"` // "" selects Amazon S3
 	Region          string   `json:",omitempty"`
 	AddressingStyle string   `json:",omitempty"` // auto, path or virtual
 	Recipients      []string `json:",omitempty"` // the age public keys that volume backups are encrypted to
+
+	// Format is that of volume backups: "" for archives, or FormatRestic, which the other fields need.
+	Format         string `json:",omitempty"`
+	AppendOnly     bool   `json:",omitempty"` // nothing can be deleted, so no backup expires
+	BandwidthLimit int64  `json:",omitempty"` // of each upload, in bytes per second; 0 means none
+	HostKey        string `json:",omitempty"` // the SFTP server's public key
+}
+
+// FormatRestic is the format of a destination that has a restic repository for each volume.
+const FormatRestic = "restic"
+
+// DescribeFormat returns the format for display.
+func (d DestinationSettings) DescribeFormat() string {
+	switch {
+	case d.Format == "":
+		return "archive"
+	case d.AppendOnly:
+		return d.Format + " (append-only: nothing expires)"
+	}
+	return d.Format
 }
 
 // DestinationCredentials are encrypted at rest, and no route returns them to a user.
@@ -45,6 +67,12 @@ type DestinationCredentials struct {
 	AccessKeyID     string `json:",omitempty"`
 	SecretAccessKey string `json:",omitempty"`
 	SessionToken    string `json:",omitempty"`
+
+	// Password is what the passwords of restic repositories are derived from. It stays on the servers.
+	Password     string `json:",omitempty"`
+	RESTUsername string `json:",omitempty"`
+	RESTPassword string `json:",omitempty"`
+	SSHKey       string `json:",omitempty"` // a private key without a passphrase, for SFTP
 }
 
 // DestinationConfig has everything that is needed to use a destination. It is the body of
@@ -52,6 +80,8 @@ type DestinationCredentials struct {
 type DestinationConfig struct {
 	DestinationSettings
 	DestinationCredentials
+	// RepositoryPasswords has, by name, the restic repositories that a node may open. Only servers set it.
+	RepositoryPasswords map[string]string `json:",omitempty"`
 }
 
 // Setting returns the value for one of the standard S3 environment variables, as archive.Open needs.

@@ -1,0 +1,195 @@
+// This file writes a backup through a stub mirror.
+
+package restic
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/diskio"
+	"github.com/cluster/cluster/internal/files/treecopy"
+	"github.com/cluster/cluster/internal/text/bytesize"
+)
+
+// BackupRequest describes one backup.
+type BackupRequest struct {
+	Dir     string // the volume's directory
+	Exclude func(name string) bool
+	// Pause calls update once, while nothing writes to Dir.
+	Pause    func(update func(context.Context) error) error
+	Cluster  cluster.ID
+	At       time.Time
+	Progress func(bytes int64) // of the volume's content, so far
+}
+
+const (
+	// maxBatchSize limits the copies that wait for their upload, in bytes. One file can exceed it.
+	maxBatchSize = 8 << 30
+	// slowPrecopy is the duration after which the changes since its start are also copied before the pause.
+	slowPrecopy = 2 * time.Second
+)
+
+// backupWriter is one backup.
+type backupWriter struct {
+	BackupRequest
+	repository *Repository
+	dir        string // the mirror's
+	mirror     *treecopy.StubMirror
+	free       int64 // the free space in dir at the start
+	pending    int64 // the space of the copies that are not uploaded yet
+	paused     bool
+}
+
+// Backup backs up a directory, and creates the repository if necessary. l is the repository's current
+// listing. Only one backup of a volume can run at a time.
+func (r *Repository) Backup(ctx context.Context, l Listing, req BackupRequest) (s Snapshot, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("write backup to %s: %w", r.Location(), err)
+		}
+	}()
+	w := &backupWriter{BackupRequest: req, repository: r, dir: r.Dir.volume(r.Volume)}
+	lock, err := lockDir(w.dir)
+	if err != nil {
+		return s, err
+	}
+	defer lock.Close()
+	if !l.Exists {
+		if err := r.register(ctx); err != nil {
+			return s, err
+		}
+		if err := r.create(ctx); err != nil {
+			return s, err
+		}
+	}
+	if w.mirror, err = treecopy.OpenStubMirror(req.Dir, w.dir); err != nil {
+		return s, err
+	}
+	defer func() { _, _ = w.mirror.Close(), trimCache(w.dir) }() // the next backup tries again
+	if !slices.ContainsFunc(l.Snapshots, func(s Snapshot) bool { return s.ID == w.mirror.Base() }) {
+		if err := w.mirror.Reset(); err != nil {
+			return s, err
+		}
+	}
+	if err := w.copyVolume(ctx); err != nil {
+		return s, err
+	}
+	return w.upload(ctx, tagComplete, req.At.Truncate(time.Second))
+}
+
+// lockDir creates and locks a directory. A canceled backup can still be blocked on a dead share.
+func lockDir(dir string) (*os.File, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	file, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+		file.Close()
+		return nil, errors.New("an earlier backup is still waiting for the volume's disk")
+	}
+	return file, nil
+}
+
+func (w *backupWriter) copyVolume(ctx context.Context) error {
+	w.free, w.mirror.Exclude = freeBytes(w.dir), w.Exclude
+	w.mirror.Reserve = func(name string, bytes int64) error { return w.reserve(ctx, name, bytes) }
+	start := time.Now()
+	err := w.mirror.Precopy(ctx)
+	if err == nil && time.Since(start) > slowPrecopy {
+		err = w.mirror.Precopy(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	w.paused = true
+	return w.Pause(w.mirror.Update)
+}
+
+// reserve makes space for the copy of a file. A tenth of the free space always stays for the tasks.
+func (w *backupWriter) reserve(ctx context.Context, name string, bytes int64) error {
+	if !w.paused && w.pending > 0 && w.pending+bytes > min(maxBatchSize, w.free/2) {
+		if _, err := w.upload(ctx, tagPartial, partialTime); err != nil {
+			return err
+		}
+		_ = treecopy.SyncFilesystem(w.dir) // some file systems free blocks only then
+		w.pending = 0
+	}
+	w.pending += bytes
+	if available := freeBytes(w.dir) - w.free/10; bytes > available {
+		return cluster.Errorf(cluster.CodeRejected, "%.200q has changed, and its temporary copy needs %s, but %s has space for only %s: "+
+			"free up disk space, exclude the file, or use archives", name, bytesize.Format(bytes), w.repository.Dir, bytesize.Format(max(0, available)))
+	}
+	return nil
+}
+
+// freeBytes returns the space for unprivileged users, or 0 if it is unknown.
+func freeBytes(dir string) int64 {
+	usage, _ := diskio.ReadUsage(dir)
+	return int64(usage.Free)
+}
+
+// upload stores the mirror as a snapshot, and frees its copies. If the mirror does not fit the
+// repository, it is emptied.
+func (w *backupWriter) upload(ctx context.Context, kind string, at time.Time) (s Snapshot, err error) {
+	count, err := w.mirror.Count()
+	if err != nil {
+		return s, errors.Join(err, w.mirror.Reset())
+	}
+	s.Time, s.Tags = at, snapshotTags(kind, w.Cluster, count)
+	unreadable, err := w.runBackup(ctx, &s)
+	if err == nil {
+		err = s.checkCounts()
+		unreadable = err != nil
+	}
+	if err == nil {
+		return s, w.mirror.Commit(s.ID)
+	}
+	if s.ID != "" && !w.repository.Destination.AppendOnly {
+		err = errors.Join(err, w.repository.forget(ctx, []string{s.ID}))
+	}
+	if unreadable {
+		err = fmt.Errorf("%w: the next backup reads all files; if it fails too, run restic check", errors.Join(err, w.mirror.Reset()))
+	}
+	return s, err
+}
+
+// runBackup sets the ID and summary of s if restic stores it. It interrupts restic at the first file that
+// it cannot process, so that it stores none.
+func (w *backupWriter) runBackup(ctx context.Context, s *Snapshot) (unreadable bool, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	args := []string{"backup", "--json", "--no-scan", "--ignore-ctime", "--time", s.Time.UTC().Format(time.DateTime),
+		"--tag", strings.Join(s.Tags, ","), "--force", treecopy.StubTreeName}
+	if base := w.mirror.Base(); base != "" {
+		args[len(args)-2] = "--parent=" + base
+	}
+	err = w.repository.runLocked(ctx, invocation{args: args, dir: w.dir,
+		onFileError: func() { unreadable = true; cancel(errors.New("the backup was stopped")) },
+		stdout: &lineWriter{each: func(line []byte) {
+			var event struct {
+				Summary
+				Done int64  `json:"bytes_done"`
+				ID   string `json:"snapshot_id"`
+			}
+			if json.Unmarshal(line, &event) == nil && event.ID != "" {
+				s.ID, s.Summary = event.ID, event.Summary
+			}
+			if done := cmp.Or(event.Bytes, event.Done); done > 0 {
+				w.Progress(done)
+			}
+		}}})
+	return unreadable || exitCode(err) == exitIncomplete, err
+}

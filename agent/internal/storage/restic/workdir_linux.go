@@ -1,0 +1,77 @@
+// This file manages the directory that has the caches and temporary files of restic.
+
+package restic
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/fstree"
+)
+
+// WorkDir is the path of a directory on the file system of the node's volumes, so that copies can be
+// reflinks. It is created on first use, and has a subdirectory for each volume that the node backs up.
+// Deleting it loses nothing, but the next backup of each volume reads all files.
+type WorkDir string
+
+const (
+	tempDirName  = "tmp"
+	cacheDirName = "cache"
+	// maxCacheSize limits what stays of restic's cache of one repository after a backup, in bytes.
+	maxCacheSize = 1 << 30
+)
+
+func (d WorkDir) volume(id cluster.ID) string { return filepath.Join(string(d), id.String()) }
+
+// newTemp creates a directory, which the caller removes.
+func (d WorkDir) newTemp() (string, error) {
+	parent := filepath.Join(string(d), tempDirName)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(string(d)), 0o711), os.MkdirAll(parent, 0o700)); err != nil {
+		return "", err
+	}
+	return os.MkdirTemp(parent, "")
+}
+
+// RemoveTemporary removes what a crash has left. restic must not be running.
+func (d WorkDir) RemoveTemporary() error {
+	return fstree.RemoveAll(filepath.Join(string(d), tempDirName))
+}
+
+// RemoveCaches removes the directories of the volumes for which unused returns true.
+func (d WorkDir) RemoveCaches(unused func(cluster.ID) bool) (err error) {
+	entries, _ := os.ReadDir(string(d)) // it is missing on most nodes
+	for _, entry := range entries {
+		if id, invalid := cluster.ParseID(entry.Name()); invalid == nil && unused(id) {
+			err = errors.Join(err, fstree.RemoveAll(d.volume(id)))
+		}
+	}
+	return err
+}
+
+// cacheDir returns the volume's cache if the node has one, and otherwise a place in temp.
+func (r *Repository) cacheDir(temp string) string {
+	if _, err := os.Stat(r.Dir.volume(r.Volume)); err == nil {
+		temp = r.Dir.volume(r.Volume)
+	}
+	return filepath.Join(temp, cacheDirName)
+}
+
+// trimCache removes a volume's cache if it is too large. restic downloads what it needs again.
+func trimCache(volumeDir string) error {
+	dir, size := filepath.Join(volumeDir, cacheDirName), int64(0)
+	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error { // readers can change it meanwhile
+		if err == nil {
+			if info, err := entry.Info(); err == nil {
+				size += info.Size()
+			}
+		}
+		return nil
+	})
+	if size <= maxCacheSize {
+		return nil
+	}
+	return os.RemoveAll(dir)
+}
