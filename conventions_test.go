@@ -266,6 +266,7 @@ var textMatchers = map[string]string{
 	"docker.loadImage":         "Docker Engine's errors",
 	"restic.add":               "display only: it drops the stack traces in restic's errors",
 	"volume.streamError":       "display only: it avoids repeating a prefix",
+	"volumes.startRecovery":    "display only: it avoids repeating a prefix",
 	"cluster.explainWait":      "display only: it repeats the command that a notice suggests",
 }
 

@@ -139,6 +139,7 @@ type agent struct {
 	replicas         *replica.Manager      // nil without a client, or if simulated
 	shares           *shares.Manager       // likewise
 	volumeOperations autobackup.Operations // requested backups and restores
+	restic           *autobackup.Restic
 
 	// Networking for tasks.
 	dnsServer *nodedns.Server                       // nil if simulated
@@ -172,6 +173,7 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 		return nil, err
 	}
 	a.clock = hostclock.Open(hostclock.Config{Path: opts.dir.Clock(), Logger: opts.logger})
+	a.restic = autobackup.OpenRestic(opts.dir.Volumes(), opts.logger)
 	var hasTemplates bool
 	if a.cfg, hasTemplates, err = opts.cfg.Expand(advertise.DescribeHost()); err != nil {
 		return nil, err
@@ -336,7 +338,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 	}
 	if schedule := a.cfg.Client.Backup; a.client != nil {
 		group.Go(func() error {
-			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Operations: &a.volumeOperations, Self: a.id, Node: a.client, API: a.serverClient.API(), Tracker: &a.backups, Clock: a.clock, Logger: a.logger})
+			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Operations: &a.volumeOperations, Restic: a.restic, Self: a.id, Node: a.client, API: a.serverClient.API(), Tracker: &a.backups, Clock: a.clock, Logger: a.logger})
 		})
 	}
 	if !a.simulated {

@@ -90,9 +90,10 @@ func (a *agent) openClient() error {
 		ReservedCores:  cluster.ParseCoreList(string(reserved.Cores)),
 		ReservedPorts:  reserved.ReservedPorts,
 		MinDynamicPort: c.Client.MinDynamicPort, MaxDynamicPort: c.Client.MaxDynamicPort,
-		Attributes: a.attributes(),
-		ClusterID:  a.identity.Cluster(),
-		Drivers:    a.drivers, OtherNames: a.driverAliases, Control: a.serverClient, Movers: a.serverClient.Volumes(), Fence: fenceOf(a.supervisor), StopTasks: c.Dev, MaxKillTimeout: c.Client.MaxKillTimeout,
+		Attributes:       a.attributes(),
+		DetectAttributes: a.detectAttributes,
+		ClusterID:        a.identity.Cluster(),
+		Drivers:          a.drivers, OtherNames: a.driverAliases, Control: a.serverClient, Movers: a.serverClient.Volumes(), Fence: fenceOf(a.supervisor), StopTasks: c.Dev, MaxKillTimeout: c.Client.MaxKillTimeout,
 		GCInterval: c.Client.GCInterval, GCMaxAllocs: c.Client.GCMaxAllocs, GCDiskUsage: c.Client.GCDiskUsage, Logger: a.logger,
 		MaxGracePeriod:  c.Client.MaxGracePeriod,
 		StopPolicies:    stopPoliciesOf(a.supervisor),
@@ -138,6 +139,14 @@ func (a *agent) attributes() map[string]string {
 		all[cluster.AttributeIngressPorts] = ingressctl.DescribePorts(&a.cfg)
 	}
 	return all
+}
+
+// detectAttributes returns the node attributes that can change while the agent runs.
+func (a *agent) detectAttributes(ctx context.Context) map[string]string {
+	if a.simulated {
+		return nil
+	}
+	return a.restic.Attributes(ctx)
 }
 
 // endpoints returns the service endpoints on this node.

@@ -32,7 +32,7 @@ func (a *agent) nodeHandler() http.Handler {
 	if a.standby.Enabled() {
 		a.standby.Register(mux)
 	}
-	autobackup.RegisterArchives(mux, a.cfg.Client.Backup)
+	autobackup.RegisterArchives(mux, a.cfg.Client.Backup, a.restic)
 	projectdriver.RegisterResolve(mux, artifact.New(artifactConfig(a.cfg.Client.Artifact)))
 	debuginfo.Register(mux, a.id)
 	logstream.Register(mux, a.logger, a.cfg.Name)

@@ -5,6 +5,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Volume is a dynamic host volume: a directory on a node that the cluster created or registered for
@@ -171,6 +172,8 @@ type VolumeBackup struct {
 	ShrinkDismissed int64 `json:",omitempty"`
 	// Disk is set in a node's report, and in BackupHistory.Newest.
 	Disk BackupDisk `json:",omitempty"`
+	// Pause is how long tasks were paused for the backup. It is set where Disk is.
+	Pause time.Duration `json:",omitempty"`
 }
 
 // BackupShrink is the last large backup of a volume whose later backups are all less than half its size.

@@ -18,7 +18,8 @@ var (
 	NodeArchiveList = Route{Method: "PUT", Path: "/v1/client/archive/list", Needs: ActAsServer, Kind: OnNode, Global: true}
 	// NodeArchiveVerify streams a VolumeOperation per line. The last one is finished.
 	NodeArchiveVerify = Route{Method: "PUT", Path: "/v1/client/archive/verify", Needs: ActAsServer, Kind: OnNode, Global: true}
-	// NodeArchiveRead streams a backup in the format of VolumeDataWrite.
+	// NodeArchiveRead streams a backup in the format of VolumeDataWrite. One of restic is inside the frames of
+	// package backupstream, because the node downloads it first.
 	NodeArchiveRead = Route{Method: "PUT", Path: "/v1/client/archive/read", Needs: ActAsServer, Kind: OnNode, Global: true}
 
 	// Nodes up to 0.4.0 lack the following routes, and would ignore ByName and Path on the others.
@@ -29,11 +30,14 @@ var (
 	NodeArchiveFiles = Route{Method: "PUT", Path: "/v1/client/archive/files", Needs: ActAsServer, Kind: OnNode, Global: true}
 	// NodeArchiveExtract streams a tar archive of Path, in the same frames.
 	NodeArchiveExtract = Route{Method: "PUT", Path: "/v1/client/archive/extract", Needs: ActAsServer, Kind: OnNode, Global: true}
+	// NodeResticVolumes returns the IDs of the volumes with Volume's name and namespace that have a
+	// repository in a restic destination, oldest first.
+	NodeResticVolumes = Route{Method: "PUT", Path: "/v1/client/archive/restic-volumes", Needs: ActAsServer, Kind: OnNode, Global: true}
 )
 
 func backupNodeRoutes() []Route {
 	return []Route{SelfBackups, NodeArchiveTest, NodeArchiveList, NodeArchiveVerify, NodeArchiveRead,
-		NodeArchiveFind, NodeArchiveFiles, NodeArchiveExtract}
+		NodeArchiveFind, NodeArchiveFiles, NodeArchiveExtract, NodeResticVolumes}
 }
 
 // ArchiveRequest names a destination and, depending on the route, a volume and one of its backups.

@@ -58,6 +58,7 @@ const (
 	ProblemBackupFailed        ProblemCode = "backup-failed"
 	ProblemBackupOverdue       ProblemCode = "backup-overdue"
 	ProblemBackupShrunk        ProblemCode = "backup-shrunk"
+	ProblemBackupPause         ProblemCode = "backup-pause"
 	ProblemBackupLocal         ProblemCode = "backup-local"
 	ProblemCertificateExpiring ProblemCode = "certificate-expiring"
 	ProblemCertificateMissing  ProblemCode = "certificate-missing"

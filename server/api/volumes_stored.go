@@ -30,6 +30,7 @@ type StoredBackups struct {
 	Schedule    string    `json:",omitempty"` // for display; "" if the schedule does not cover the volume
 	Due         time.Time `json:",omitzero"`  // of the next scheduled backup
 	Recipients  []string  `json:",omitempty"` // the age public keys of new backups
+	Format      string    `json:",omitempty"` // of new backups, as in DestinationSettings
 	Backups     []StoredBackup
 	ListError   string   `json:",omitempty"` // why the destination cannot be listed
 	Warnings    []string `json:",omitempty"` // why Backups can be incomplete
@@ -41,13 +42,14 @@ type StoredBackups struct {
 type StoredBackup struct {
 	Name      string
 	At        time.Time
-	Encrypted bool
+	Encrypted bool   // with age, so that reading it needs an identity
+	Format    string `json:",omitempty"` // as in DestinationSettings; restic encrypts everything
 	// Location is set if the volume's node has not listed the backup. Only RecoverVolume restores it then.
 	Location string       `json:",omitempty"`
 	Origin   BackupOrigin `json:",omitempty"`
 	// Volume is the short ID of the volume that it was made of. Nodes up to 0.4.0 do not set it.
 	Volume string `json:",omitempty"`
-	// Cluster is the cluster that made it. It is set only for a backup that was found by name, and records it.
+	// Cluster is the cluster that made it. It is set for restic, and for an archive that was found by name.
 	Cluster cluster.ID `json:",omitzero"`
 }
 
@@ -56,10 +58,11 @@ type VolumeOperation struct {
 	Restore  bool   // otherwise it is a backup
 	Backup   string // the file name
 	Started  time.Time
-	Finished time.Time `json:",omitzero"` // zero while it runs
-	Bytes    int64     // of the volume's content, so far
-	Error    string    `json:",omitempty"`
-	Warning  string    `json:",omitempty"` // about files that were not restored
+	Finished time.Time     `json:",omitzero"` // zero while it runs
+	Bytes    int64         // of the volume's content, so far
+	Error    string        `json:",omitempty"`
+	Warning  string        `json:",omitempty"` // about files that were not restored, or volumes that were not backed up
+	Pause    time.Duration `json:",omitempty"` // how long a finished backup has paused tasks
 
 	ErrorReason cluster.ErrorReason `json:",omitempty"` // read it with Err
 

@@ -4,14 +4,12 @@ package web
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"path"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/resticspec"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/state"
@@ -69,17 +67,27 @@ func (h *storageHandler) writeDestination(r *request) (_ writeResult, err error)
 	if err := cmp.Or(err, r.decode("backup destination", &d), h.checkBackupPoliciesSupported()); err != nil {
 		return writeResult{}, err
 	}
+	if gate, ok := h.Core.(autopilotOperator); ok && d.Format != "" {
+		if err := gate.CheckSupported(state.KindFields05); err != nil {
+			return writeResult{}, err
+		}
+	}
 	put := func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		return backups.PutDestination(sn, sealer, r.arg, d, replace)
 	}
 	if _, err := put(h.Core.Snapshot()); err != nil {
 		return writeResult{}, err
 	}
-	results := h.probeDestination(r, &d)
+	results := h.probeDestination(r, backups.ForRepositories(d, resticspec.IndexRepository))
 	works := func(result api.DestinationResult) bool { return result.Error == "" }
-	if leader := results[0]; !slices.ContainsFunc(results, works) || backups.IsBucket(d.Location) && !works(leader) {
+	leaderReads := backups.IsRemote(d.Location) && d.Format == ""
+	if !slices.ContainsFunc(results, works) || leaderReads && !works(results[0]) {
+		failed := results[0]
+		if d.Format != "" { // the leader may only lack restic
+			failed = results[len(results)-1]
+		}
 		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "it was not stored, because its test failed on node %s: %s",
-			leader.Node, leader.Error)
+			failed.Node, failed.Error)
 	}
 	done, err := h.swapOnce(r, put)
 	return writeResult{results, done.index}, err
@@ -90,47 +98,11 @@ func (h *storageHandler) testDestination(r *request) (writeResult, error) {
 	if err != nil {
 		return writeResult{}, err
 	}
-	d, err := backups.OpenDestination(h.Core.Snapshot(), sealer, r.arg)
+	d, err := backups.OpenDestination(h.Core.Snapshot(), sealer, r.arg, resticspec.IndexRepository)
 	if err != nil {
 		return writeResult{}, err
 	}
 	return writeResult{value: h.probeDestination(r, d)}, nil
-}
-
-// probeTimeout limits the test of a destination. It exceeds the nodes' own limit.
-const probeTimeout = 15 * time.Second
-
-// probeDestination tests the requested destination on several nodes. The leader's result is first.
-func (h *storageHandler) probeDestination(r *request, d *api.DestinationConfig) []api.DestinationResult {
-	ctx, cancel := context.WithTimeout(r.Context(), probeTimeout)
-	defer cancel()
-	sn := h.Core.Snapshot()
-	nodes := backups.TestNodes(sn, h.ID, r.arg, d.Location)
-	results := make([]api.DestinationResult, len(nodes))
-	var requests sync.WaitGroup
-	for i, id := range nodes {
-		results[i].Node = id.Short()
-		if n := sn.Node(id); n != nil {
-			results[i].Node = n.Name
-		}
-		requests.Go(func() {
-			if err := h.archiveClient(r).Test(ctx, id, d); err != nil {
-				results[i].Error = err.Error()
-			} else if path.IsAbs(d.Location) && sn.Node(id) != nil {
-				results[i].Warning = backups.DiskWarning(sn, h.probeDisk(ctx, r, id, d.Location), d.Location)
-			}
-		})
-	}
-	requests.Wait()
-	return results
-}
-
-// probeDisk asks a node where a directory is. It returns "" for a node of 0.4.0, which cannot tell.
-func (h *storageHandler) probeDisk(ctx context.Context, r *request, node cluster.ID, dir string) cluster.BackupDisk {
-	req := api.ArchiveRequest{Destination: new(api.DestinationConfig)}
-	req.Destination.Location = dir
-	disk, _ := decodeResponse[cluster.BackupDisk](h.archiveClient(r).Open(ctx, node, api.NodeArchiveDisk, req))
-	return disk
 }
 
 func (h *storageHandler) deleteDestination(r *request) (writeResult, error) {

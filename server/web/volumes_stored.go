@@ -23,6 +23,7 @@ func (h *storageHandler) storedBackupEndpoints() map[api.Route]endpoint {
 		api.NodeArchiveTest:     {node: h.nodeOfQuery},
 		api.NodeArchiveList:     {node: h.nodeOfQuery},
 		api.NodeArchiveVerify:   {node: h.nodeOfQuery},
+		api.NodeResticVolumes:   {node: h.nodeOfQuery},
 		api.NodeArchiveRead:     {node: h.nodeOfQuery},
 		api.NodeArchiveFind:     {node: h.nodeOfQuery},
 		api.NodeArchiveFiles:    {node: h.nodeOfQuery},

@@ -138,7 +138,7 @@ func Print(c *cli.Context, stored *api.StoredBackups) error {
 func PrintTable(c *cli.Context, all []api.StoredBackup) {
 	rows := [][]string{{"Name", "Created", "Encrypted", "Volume"}}
 	for _, b := range all {
-		rows = append(rows, []string{b.Name, c.Out.Ago(b.At.UnixNano()), fmt.Sprint(b.Encrypted), describeOrigin(b)})
+		rows = append(rows, []string{b.Name, c.Out.Ago(b.At.UnixNano()), fmt.Sprint(b.Encrypted || b.Format == api.FormatRestic), describeOrigin(b)})
 	}
 	c.Out.Table(rows)
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/cmd/internal/transfer"
+	"github.com/cluster/cluster/internal/storage/resticspec"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -54,8 +56,19 @@ func BackUp(c *cli.Context, client *api.Client, v *cluster.Volume) (*api.VolumeO
 
 // PrintSaved reports a finished backup, unless the output is structured.
 func PrintSaved(c *cli.Context, client *api.Client, v *cluster.Volume, op *api.VolumeOperation) {
+	if op.Warning != "" {
+		c.Out.Warn("%s", termfmt.Printable(op.Warning))
+	}
+	if op.Pause > volumestatus.LongPause {
+		c.Out.Warn("the backup has paused tasks for %s. %s", op.Pause, volumestatus.PauseAdvice)
+	}
+	done := "saved and verified"
+	if strings.HasSuffix(op.Backup, resticspec.BackupSuffix) { // restic does not read it back
+		done = "saved"
+	}
 	if !c.WantsStructured() {
-		c.Out.Line("Node %s saved and verified %s: %s", resolve.NodeName(c, client, v.Holder()), op.Backup, termfmt.Bytes(op.Bytes))
+		c.Out.Line("Node %s %s %s: %s%s", resolve.NodeName(c, client, v.Holder()), done, op.Backup, termfmt.Bytes(op.Bytes),
+			volumestatus.DescribePause(op.Pause))
 	}
 }
 

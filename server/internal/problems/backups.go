@@ -1,5 +1,5 @@
-// This file finds volume backups that have lapsed, have shrunk or stay on their volume's node. It also
-// adds the restore to a lost volume's problem.
+// This file finds volume backups that have lapsed, have shrunk, pause tasks for long or stay on their
+// volume's node. It also adds the restore to a lost volume's problem.
 
 package problems
 
@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/internal/text/bytesize"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/backups"
@@ -73,6 +75,22 @@ func (f *finder) findBackupShrink(v *cluster.Volume) {
 		bytesize.Format(held.NewestBytes), formatTime(fromNanos(held.At)), held.Place)
 	p.Remedy = "If data was lost, restore that backup. If the volume is meant to be smaller, dismiss this, and that backup can expire"
 	p.Command = command("backup dismiss", v.Namespace, v.ID.Short())
+	f.add(v.ID.String(), p)
+}
+
+// findLongPause reports the pause of the newest backup, unless the policy's limit allows it.
+func (f *finder) findLongPause(v *cluster.Volume) {
+	newest := v.History().Newest
+	if newest == nil || newest.Pause <= volumestatus.LongPause {
+		return
+	}
+	if policy, _ := backups.PolicyOf(f.Snapshot, v); policy.Off || policy.MaxPause >= newest.Pause {
+		return
+	}
+	p := volumeProblem(api.ProblemBackupPause, v)
+	p.Severity, p.Title = api.SeverityWarning, "Backups of volume "+qualified(v.Namespace, v.Name)+" pause its tasks for long"
+	p.Detail = fmt.Sprintf("the one of %s paused them for %s", formatTime(fromNanos(newest.At)), newest.Pause.Round(100*time.Millisecond))
+	p.Remedy = volumestatus.PauseAdvice + ". To accept the pause, set a higher -max-pause in the volume's backup policy"
 	f.add(v.ID.String(), p)
 }
 

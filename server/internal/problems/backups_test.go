@@ -3,6 +3,7 @@ package problems
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/state"
@@ -40,6 +41,18 @@ func TestShrinkIsAProblemWhileBackupsAreScheduled(t *testing.T) {
 	}
 	c.editVolume(1, func(v *cluster.Volume, b *cluster.VolumeBackup) {
 		b.Shrink, v.BackupPolicy = shrink, &cluster.BackupPolicy{Off: true}
+	})
+	c.expect()
+}
+
+func TestLongPauseIsAProblemUnlessThePolicyAllowsIt(t *testing.T) {
+	c := newBackupCluster(t)
+	c.editVolume(1, func(_ *cluster.Volume, b *cluster.VolumeBackup) { b.Pause = 5 * time.Second })
+	c.expect()
+	c.editVolume(1, func(_ *cluster.Volume, b *cluster.VolumeBackup) { b.Pause = 7 * time.Second })
+	c.expect("backup-pause warning: Backups of volume data1 pause its tasks for long")
+	c.editVolume(1, func(v *cluster.Volume, b *cluster.VolumeBackup) {
+		b.Pause, v.BackupPolicy = 7*time.Second, &cluster.BackupPolicy{MaxPause: time.Minute}
 	})
 	c.expect()
 }

@@ -40,6 +40,7 @@ func (f *finder) findVolumeProblems() {
 		}
 		f.findBackupLapse(v)
 		f.findBackupShrink(v)
+		f.findLongPause(v)
 		p := volumeProblem(api.ProblemVolumeUnavailable, v)
 		p.Title = "Volume " + name + " is unavailable"
 		switch {

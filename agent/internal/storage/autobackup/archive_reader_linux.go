@@ -12,7 +12,6 @@ import (
 
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/volume"
-	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/filetree"
 	"github.com/cluster/cluster/server/api"
 )
@@ -75,7 +74,7 @@ type readCloser struct {
 	io.Closer
 }
 
-func (r archiveReader) open(ctx context.Context, req api.ArchiveRequest) (io.ReadCloser, error) {
+func (r archiveReader) openChecked(ctx context.Context, req api.ArchiveRequest) (io.ReadCloser, error) {
 	var ids archive.Identities
 	if req.Identity != "" {
 		if err := ids.Add([]byte(req.Identity), nil); err != nil {
@@ -88,8 +87,7 @@ func (r archiveReader) open(ctx context.Context, req api.ArchiveRequest) (io.Rea
 	}
 	i := slices.IndexFunc(all, func(b archive.Backup) bool { return b.Name == req.Backup })
 	if i < 0 {
-		return nil, cluster.Errorf(cluster.CodeNotFound, "volume %q has no stored backup %.200q: "+
-			"`cluster backup list` lists them", req.Volume.Name, req.Backup)
+		return nil, errNoSuchBackup(req)
 	}
 	from, info, err := r.openWithInfo(ctx, req.Backup, ids)
 	if err != nil {
@@ -102,9 +100,13 @@ func (r archiveReader) open(ctx context.Context, req api.ArchiveRequest) (io.Rea
 	return from, nil
 }
 
-// openCounted is open, and copies what is read to counter.
+func (r archiveReader) open(ctx context.Context, req api.ArchiveRequest, progress func(int64)) (io.ReadCloser, error) {
+	return r.openCounted(ctx, req, &byteCounter{report: progress})
+}
+
+// openCounted is openChecked, and copies what is read to counter.
 func (r archiveReader) openCounted(ctx context.Context, req api.ArchiveRequest, counter *byteCounter) (io.ReadCloser, error) {
-	from, err := r.open(ctx, req)
+	from, err := r.openChecked(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +114,7 @@ func (r archiveReader) openCounted(ctx context.Context, req api.ArchiveRequest, 
 }
 
 func (r archiveReader) files(ctx context.Context, req api.ArchiveRequest, progress func(int64)) ([]filetree.File, error) {
-	from, err := r.openCounted(ctx, req, &byteCounter{report: progress})
+	from, err := r.open(ctx, req, progress)
 	if err != nil {
 		return nil, err
 	}

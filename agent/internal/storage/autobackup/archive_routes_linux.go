@@ -23,9 +23,9 @@ import (
 // verifyProgressInterval is the time between progress reports while a backup is verified.
 const verifyProgressInterval = 500 * time.Millisecond
 
-// RegisterArchives adds the routes that access a destination to mux. They need neither the volume nor
-// a working data directory. The caller is responsible for authorization.
-func RegisterArchives(mux *http.ServeMux, block config.VolumeBackup) {
+// RegisterArchives adds the routes that access a destination to mux. They do not need the volume, and
+// only restic needs a working data directory. The caller is responsible for authorization.
+func RegisterArchives(mux *http.ServeMux, block config.VolumeBackup, restic *Restic) {
 	handle := func(route api.Route, serve func(context.Context, http.ResponseWriter, api.ArchiveRequest) error) {
 		mux.HandleFunc(route.Method+" "+route.Path, func(w http.ResponseWriter, r *http.Request) {
 			var req api.ArchiveRequest
@@ -37,7 +37,22 @@ func RegisterArchives(mux *http.ServeMux, block config.VolumeBackup) {
 		})
 	}
 	handle(api.NodeArchiveTest, func(ctx context.Context, _ http.ResponseWriter, req api.ArchiveRequest) error {
+		if isRestic(req.Destination) {
+			return restic.test(ctx, *req.Destination)
+		}
 		return testDestination(ctx, req.Destination, block)
+	})
+	handle(api.NodeResticVolumes, func(ctx context.Context, w http.ResponseWriter, req api.ArchiveRequest) error {
+		if !isRestic(req.Destination) {
+			return cluster.Errorf(cluster.CodeInvalid, "read request: it has no restic destination")
+		}
+		ctx, cancel := context.WithTimeout(ctx, listTimeout)
+		defer cancel()
+		ids, err := restic.repository(*req.Destination, req.Volume, cluster.ID{}).FindVolumes(ctx, req.Volume.Namespace, req.Volume.Name)
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(w).Encode(ids)
 	})
 	type readFunc func(context.Context, http.ResponseWriter, backupReader, api.ArchiveRequest) error
 	for route, serve := range map[api.Route]readFunc{
@@ -45,7 +60,7 @@ func RegisterArchives(mux *http.ServeMux, block config.VolumeBackup) {
 		api.NodeArchiveRead: serveContent, api.NodeArchiveFiles: serveFiles, api.NodeArchiveExtract: serveExtract,
 	} {
 		handle(route, func(ctx context.Context, w http.ResponseWriter, req api.ArchiveRequest) error {
-			at, err := openReader(req.Destination, block)
+			at, err := openReader(req.Destination, block, restic)
 			if err != nil {
 				return err
 			}
@@ -104,7 +119,18 @@ func serveExtract(ctx context.Context, w http.ResponseWriter, at backupReader, r
 }
 
 func serveContent(ctx context.Context, w http.ResponseWriter, at backupReader, req api.ArchiveRequest) error {
-	from, err := at.open(ctx, req)
+	if isRestic(req.Destination) {
+		backupstream.Send(w, func(to io.Writer, progress func(int64)) (string, error) {
+			from, err := at.open(ctx, req, progress)
+			if err == nil {
+				defer from.Close()
+				_, err = io.Copy(to, from)
+			}
+			return "", err
+		})
+		return nil
+	}
+	from, err := at.open(ctx, req, func(int64) {})
 	if err != nil {
 		return err
 	}
@@ -116,13 +142,16 @@ func serveContent(ctx context.Context, w http.ResponseWriter, at backupReader, r
 }
 
 func serveVerify(ctx context.Context, w http.ResponseWriter, at backupReader, req api.ArchiveRequest) error {
-	from, err := at.open(ctx, req)
-	if err != nil {
+	progress := &progressReporter{to: w}
+	from, err := at.open(ctx, req, progress.report)
+	if err != nil && progress.sent.IsZero() {
 		return err
 	}
-	defer from.Close()
-	progress := &progressReporter{to: w}
-	if _, err = volume.Verify(ctx, io.TeeReader(from, progress)); err == nil {
+	if err == nil {
+		defer from.Close()
+		_, err = volume.Verify(ctx, from)
+	}
+	if err == nil {
 		_, err = io.Copy(io.Discard, from) // the compressed file's checksum comes last
 	}
 	result := api.VolumeOperation{Finished: time.Now(), Bytes: progress.total}
@@ -132,18 +161,19 @@ func serveVerify(ctx context.Context, w http.ResponseWriter, at backupReader, re
 	return json.NewEncoder(w).Encode(result)
 }
 
-// progressReporter counts the bytes that are written to it, and regularly sends their number.
+// progressReporter regularly sends the number of bytes that have been read.
 type progressReporter struct {
 	to    http.ResponseWriter
 	total int64
 	sent  time.Time
 }
 
-func (r *progressReporter) Write(p []byte) (int, error) {
-	if r.total += int64(len(p)); time.Since(r.sent) < verifyProgressInterval {
-		return len(p), nil
+// report ignores errors, because the request's context ends if the receiver is gone.
+func (r *progressReporter) report(total int64) {
+	r.total = total
+	if time.Since(r.sent) >= verifyProgressInterval {
+		r.sent = time.Now()
+		_ = json.NewEncoder(r.to).Encode(api.VolumeOperation{Bytes: total})
+		_ = http.NewResponseController(r.to).Flush()
 	}
-	r.sent = time.Now()
-	err := json.NewEncoder(r.to).Encode(api.VolumeOperation{Bytes: r.total})
-	return len(p), cmp.Or(err, http.NewResponseController(r.to).Flush())
 }

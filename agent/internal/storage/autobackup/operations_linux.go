@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/server/api"
@@ -20,7 +21,7 @@ import (
 // volumeStore is the node that holds the volumes.
 type volumeStore interface {
 	volumeSource
-	ClusterID() cluster.ID
+	VolumesUsedWith(cluster.Volume) []cluster.Volume
 	Volume(cluster.ID) (cluster.Volume, error)
 	RestoreVolume(ctx context.Context, v cluster.Volume, replace bool, open func() (io.Reader, error)) (volume.Sum, error)
 }
@@ -35,6 +36,7 @@ type Operations struct {
 	busy    map[cluster.ID]string     // what is running, by volume
 	latest  map[cluster.ID]*operation // by volume
 	written []writtenBackup           // requested backups that the schedule has not seen yet
+	failing map[cluster.ID]bool       // the volumes whose last backup has failed
 }
 
 // operationEnv is what operations need from RunVolumes.
@@ -45,6 +47,7 @@ type operationEnv struct {
 	node        volumeStore
 	tracker     *Tracker
 	report      func(context.Context, cluster.Volume, cluster.VolumeBackup)
+	restic      *Restic
 }
 
 // plan returns the volume's current plan, or its last one while the servers do not respond.
@@ -55,16 +58,11 @@ func (env *operationEnv) plan(ctx context.Context, v cluster.Volume) volumePlan 
 
 // operation is one requested backup or restore.
 type operation struct {
-	bytes atomic.Int64
-	done  chan struct{}       // closed when state and err are final
-	state api.VolumeOperation // guarded by Operations.mu
-	err   error
-}
-
-// Write counts the bytes that have been copied.
-func (op *operation) Write(p []byte) (int, error) {
-	op.bytes.Add(int64(len(p)))
-	return len(p), nil
+	bytes, pause atomic.Int64
+	done         chan struct{}       // closed when state and err are final
+	state        api.VolumeOperation // guarded by Operations.mu
+	scheduled    time.Time           // see writtenBackup
+	err          error
 }
 
 // writtenBackup is the outcome of a requested backup.
@@ -72,6 +70,8 @@ type writtenBackup struct {
 	volume cluster.ID
 	name   string
 	failed bool
+	// scheduled is set if it has joined the scheduled backup of another volume, at that time.
+	scheduled time.Time
 }
 
 // restoreStopTimeout limits the wait for a canceled restore, which may be blocked on a dead share.
@@ -115,7 +115,7 @@ func (o *Operations) reserveLocked(v cluster.Volume, what string) error {
 		return cluster.Errorf(cluster.CodeRejected, "%s of volume %q is in progress: wait until it is done", other, v.Name)
 	}
 	if o.busy == nil {
-		o.busy, o.latest = map[cluster.ID]string{}, map[cluster.ID]*operation{}
+		o.busy, o.latest, o.failing = map[cluster.ID]string{}, map[cluster.ID]*operation{}, map[cluster.ID]bool{}
 	}
 	o.busy[v.ID] = what
 	return nil
@@ -178,7 +178,7 @@ func (o *Operations) start(v cluster.Volume, state api.VolumeOperation, do func(
 			op.state.Error, op.state.ErrorReason = err.Error(), cluster.ReasonOf(err)
 		}
 		if !state.Restore {
-			o.written = append(o.written, writtenBackup{v.ID, state.Backup, err != nil})
+			o.written = append(o.written, writtenBackup{v.ID, state.Backup, err != nil, op.scheduled})
 		}
 	})
 	return op, nil
@@ -189,7 +189,7 @@ func (o *Operations) stateOf(op *operation) *api.VolumeOperation {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	state := op.state
-	state.Bytes = op.bytes.Load()
+	state.Bytes, state.Pause = op.bytes.Load(), time.Duration(op.pause.Load())
 	return &state
 }
 
@@ -209,19 +209,25 @@ func (o *Operations) latestState(id cluster.ID) *api.VolumeOperation {
 func (o *Operations) startBackup(env *operationEnv, v cluster.Volume, maxPause time.Duration) (*operation, error) {
 	now, plan := time.Now(), env.plan(env.ctx, v)
 	plan.policy.MaxPause = cmp.Or(maxPause, plan.policy.MaxPause)
-	name := plan.fileName(v, now)
-	return o.start(v, api.VolumeOperation{Backup: name, Started: now}, func(op *operation) (string, error) {
-		to, err := plan.open()
-		if err != nil {
-			return "", err
-		}
-		defer to.Close()
-		sum, err := plan.write(env.ctx, to, name, env.node, v, op)
-		if err == nil {
-			env.report(env.ctx, v, plan.result(to.Location(name), now, sum.Bytes))
-		}
-		return "", err
+	return o.start(v, api.VolumeOperation{Backup: plan.backupName(v, now), Started: now}, func(op *operation) (warning string, err error) {
+		return o.withGroup(v, plan, now, false, func(ticket *work.PauseTicket) error { return env.backUp(v, plan, now, ticket, op) })
 	})
+}
+
+// backUp writes a backup outside the schedule, and reports it if it succeeds.
+func (env *operationEnv) backUp(v cluster.Volume, plan volumePlan, at time.Time, ticket *work.PauseTicket, op *operation) error {
+	to, err := plan.writer(v, env.node, env.restic)
+	if err != nil {
+		return err
+	}
+	defer to.Close()
+	written, err := plan.write(env.ctx, to, at, ticket, op.bytes.Store)
+	if err == nil {
+		op.bytes.Store(written.bytes)
+		op.pause.Store(int64(written.pause))
+		env.report(env.ctx, v, plan.result(to.Location(plan.backupName(v, at)), at, written))
+	}
+	return err
 }
 
 // startRestore restores one of the backups that serveList returns.
@@ -232,15 +238,15 @@ func (o *Operations) startRestore(env *operationEnv, v cluster.Volume, name stri
 			"restore volume %q: it is being moved to another class: try again when that is done", v.Name)
 	}
 	return o.start(v, api.VolumeOperation{Restore: true, Backup: name, Started: time.Now()}, func(op *operation) (string, error) {
-		at, err := env.plan(env.ctx, v).reader()
+		at, err := env.plan(env.ctx, v).reader(env.restic)
 		if err != nil {
 			return "", err
 		}
 		defer at.Close()
 		var from io.ReadCloser
 		sum, err := env.node.RestoreVolume(env.ctx, v, req.Replace, func() (_ io.Reader, err error) {
-			from, err = at.open(env.ctx, api.ArchiveRequest{Volume: v, Cluster: env.node.ClusterID(), Backup: name, Identity: req.Identity})
-			return io.TeeReader(from, op), err
+			from, err = at.open(env.ctx, api.ArchiveRequest{Volume: v, Cluster: env.node.ClusterID(), Backup: name, Identity: req.Identity}, op.bytes.Store)
+			return from, err
 		})
 		if from != nil {
 			from.Close()

@@ -16,12 +16,14 @@ import (
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 )
 
 // fakeVolumeStore is a node with one volume, and an API client for its routes.
 type fakeVolumeStore struct {
+	plainVolumes
 	*api.Client
 	mux      *http.ServeMux
 	runner   *volumeBackupRunner
@@ -36,7 +38,7 @@ func newFakeVolumeStore(t *testing.T, schedule config.VolumeBackup) *fakeVolumeS
 	s := &fakeVolumeStore{mux: http.NewServeMux(), volume: cluster.Volume{Namespace: "shop", Name: "data", ID: cluster.ID{7}, HostPath: t.TempDir()}}
 	s.runner = newVolumeBackupRunner(schedule, s)
 	s.runner.report = func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { s.reports = append(s.reports, b) }
-	t.Cleanup(s.runner.requests.accept(&operationEnv{t.Context(), schedule, &s.runner.assignments, s, s.runner.tracker, s.runner.report}))
+	t.Cleanup(s.runner.requests.accept(&operationEnv{t.Context(), schedule, &s.runner.assignments, s, s.runner.tracker, s.runner.report, nil}))
 	s.runner.requests.Register(s.mux)
 	s.Client, _ = api.New(api.Config{HTTP: &http.Client{Transport: s}})
 	return s
@@ -48,13 +50,11 @@ func (s *fakeVolumeStore) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func (s *fakeVolumeStore) ClusterID() cluster.ID { return cluster.ID{1} }
-
 func (s *fakeVolumeStore) Volumes() []cluster.Volume { return []cluster.Volume{s.volume} }
 
 func (s *fakeVolumeStore) Volume(cluster.ID) (cluster.Volume, error) { return s.volume, nil }
 
-func (s *fakeVolumeStore) BackUpVolume(ctx context.Context, v cluster.Volume, to io.Writer, _ time.Duration) error {
+func (s *fakeVolumeStore) ArchiveVolume(ctx context.Context, v cluster.Volume, to io.Writer, _ work.BackupOptions) error {
 	<-time.After(s.slow)
 	_, err := volume.WriteBackup(ctx, to, v.HostPath, v)
 	return err

@@ -5,14 +5,12 @@ package autobackup
 import (
 	"cmp"
 	"context"
-	"io"
 	"os"
 	"sync"
 	"time"
 
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/config"
-	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 )
@@ -51,17 +49,6 @@ func planFor(block config.VolumeBackup, all api.BackupAssignments, v cluster.Vol
 	return p
 }
 
-// open opens the destination. It makes no requests.
-func (p volumePlan) open() (*archive.Archive, error) {
-	switch {
-	case p.err != "":
-		return nil, cluster.Errorf(cluster.CodeRejected, "%s", p.err)
-	case p.block != nil:
-		return openBlock(*p.block)
-	}
-	return archive.Open(p.destination.Location, p.destination.Setting)
-}
-
 var errNoDestination = cluster.Errorf(cluster.CodeRejected,
 	"the volume has no backup destination: give it a policy with `cluster backup policy set`")
 
@@ -77,25 +64,17 @@ func openBlock(block config.VolumeBackup) (*archive.Archive, error) {
 	return archive.Open(block.To, setting)
 }
 
-// fileName returns the name of a backup that starts at the given time.
-func (p volumePlan) fileName(v cluster.Volume, at time.Time) string {
+// backupName returns the name of a backup that starts at the given time.
+func (p volumePlan) backupName(v cluster.Volume, at time.Time) string {
+	if isRestic(&p.destination) {
+		return resticBackupName(v.Name, v.ID, at)
+	}
 	return archive.Recipients(p.destination.Recipients).NameFor(&v, at)
 }
 
-// write stores a backup of the volume, and copies its content to progress.
-func (p volumePlan) write(ctx context.Context, to *archive.Archive, name string, node volumeSource, v cluster.Volume,
-	progress io.Writer) (volume.Sum, error) {
-	if err := markReplacement(ctx, to, v, p.predecessors); err != nil {
-		return volume.Sum{}, err
-	}
-	return to.SaveEncrypted(ctx, name, p.destination.Recipients, func(w io.Writer) error {
-		return node.BackUpVolume(ctx, v, io.MultiWriter(w, progress), p.policy.MaxPause)
-	})
-}
-
 // result returns the report of a successful backup.
-func (p volumePlan) result(place string, at time.Time, size int64) cluster.VolumeBackup {
-	return cluster.VolumeBackup{At: at.UnixNano(), Place: place, Bytes: size,
+func (p volumePlan) result(place string, at time.Time, written backupResult) cluster.VolumeBackup {
+	return cluster.VolumeBackup{At: at.UnixNano(), Place: place, Bytes: written.bytes, Pause: written.pause,
 		Host: &cluster.BackupHost{Recipients: p.destination.Recipients}}
 }
 
@@ -109,6 +88,13 @@ type assignmentCache struct {
 
 	mu     sync.Mutex
 	latest api.BackupAssignments
+}
+
+// cached returns the latest assignments without a request.
+func (c *assignmentCache) cached() api.BackupAssignments {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.latest
 }
 
 // refresh returns the current assignments, or else the previous ones and the error.

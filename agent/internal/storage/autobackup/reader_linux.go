@@ -21,7 +21,7 @@ type backupReader interface {
 	// returns none.
 	history(ctx context.Context, req api.ArchiveRequest) ([]api.StoredBackup, error)
 	// open opens the whole backup as a stream for volume.Read.
-	open(ctx context.Context, req api.ArchiveRequest) (io.ReadCloser, error)
+	open(ctx context.Context, req api.ArchiveRequest, progress func(int64)) (io.ReadCloser, error)
 	// files lists the request's path, like volume.ListBackup.
 	files(ctx context.Context, req api.ArchiveRequest, progress func(int64)) ([]filetree.File, error)
 	// extract writes the request's path as a tar archive, like volume.ExtractPath.
@@ -31,7 +31,10 @@ type backupReader interface {
 
 // openReader returns the reader for a destination's format. nil selects the node's backup block. It makes
 // no requests.
-func openReader(d *api.DestinationConfig, block config.VolumeBackup) (backupReader, error) {
+func openReader(d *api.DestinationConfig, block config.VolumeBackup, r *Restic) (backupReader, error) {
+	if isRestic(d) {
+		return resticReader{r, *d}, nil
+	}
 	at, err := openArchive(d, block)
 	if err != nil {
 		return nil, err
@@ -50,12 +53,17 @@ func openArchive(d *api.DestinationConfig, block config.VolumeBackup) (*archive.
 }
 
 // reader opens the plan's destination for reading.
-func (p volumePlan) reader() (backupReader, error) {
+func (p volumePlan) reader(r *Restic) (backupReader, error) {
 	switch {
 	case p.err != "":
 		return nil, cluster.Errorf(cluster.CodeRejected, "%s", p.err)
 	case p.block != nil:
-		return openReader(nil, *p.block)
+		return openReader(nil, *p.block, r)
 	}
-	return openReader(&p.destination, config.VolumeBackup{})
+	return openReader(&p.destination, config.VolumeBackup{}, r)
+}
+
+func errNoSuchBackup(req api.ArchiveRequest) error {
+	return cluster.Errorf(cluster.CodeNotFound, "volume %q has no stored backup %.200q: "+
+		"`cluster backup list` lists them", req.Volume.Name, req.Backup)
 }

@@ -67,7 +67,7 @@ func (o *Operations) serveList(env *operationEnv, v cluster.Volume, r *http.Requ
 	defer cancel()
 	plan := env.plan(ctx, v)
 	stored := api.StoredBackups{Destination: plan.destination.Location, Recipients: plan.destination.Recipients,
-		Backups: []api.StoredBackup{}, ListError: plan.err, Operation: o.latestState(v.ID)}
+		Format: plan.destination.Format, Backups: []api.StoredBackup{}, ListError: plan.err, Operation: o.latestState(v.ID)}
 	if !plan.policy.Off {
 		stored.Schedule, stored.Due = plan.policy.DescribeSchedule(), env.tracker.status(v.ID).Due
 	}
@@ -75,7 +75,7 @@ func (o *Operations) serveList(env *operationEnv, v cluster.Volume, r *http.Requ
 		return stored, nil
 	}
 	var history []api.StoredBackup
-	at, err := plan.reader()
+	at, err := plan.reader(env.restic)
 	if err == nil {
 		defer at.Close()
 		history, err = at.history(ctx, api.ArchiveRequest{Volume: v}) // only the leader looks for forgotten replacements

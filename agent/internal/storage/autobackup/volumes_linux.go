@@ -34,6 +34,7 @@ type VolumeConfig struct {
 	Clock    *hostclock.Clock // no backup is due while it is behind
 	// Operations, if not nil, runs requested backups and restores until RunVolumes returns.
 	Operations *Operations
+	Restic     *Restic
 }
 
 const (
@@ -54,7 +55,9 @@ const (
 // volumeSource lists and exports a node's volumes.
 type volumeSource interface {
 	Volumes() []cluster.Volume
-	BackUpVolume(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error
+	ClusterID() cluster.ID
+	ArchiveVolume(ctx context.Context, v cluster.Volume, to io.Writer, opts work.BackupOptions) error
+	ReadVolume(ctx context.Context, v cluster.Volume, opts work.BackupOptions, read work.VolumeReader) error
 }
 
 var _ volumeSource = (*work.Node)(nil)
@@ -68,6 +71,7 @@ type volumeBackupRunner struct {
 	tracker     *Tracker
 	requests    *Operations
 	node        volumeSource
+	restic      *Restic
 	last        map[cluster.ID]polledPlan // each volume's plan at the last poll
 	next        map[cluster.ID]time.Time  // when each volume's next attempt is due
 	waiting     map[cluster.ID]time.Time  // since when a due backup has been waiting for a starting task
@@ -96,9 +100,9 @@ type polledPlan struct {
 // backupRun is the work on one volume during a poll.
 type backupRun struct {
 	*volumeBackupRunner
-	plan    polledPlan
-	times   timetable
-	archive *archive.Archive
+	plan        polledPlan
+	times       timetable
+	destination backupWriter
 }
 
 // suspicion is why a stored backup is not trusted.
@@ -119,6 +123,7 @@ func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *vol
 // backup determines when its next is due.
 func RunVolumes(ctx context.Context, c VolumeConfig) error {
 	runner := newVolumeBackupRunner(c.Schedule, c.Node)
+	runner.restic = c.Restic
 	runner.tracker, runner.requests = cmp.Or(c.Tracker, runner.tracker), cmp.Or(c.Operations, runner.requests)
 	send := func(ctx context.Context, req api.SelfVolumeRequest) (*cluster.Volume, error) {
 		return c.API.SelfVolume(ctx, c.Self, req)
@@ -136,11 +141,14 @@ func RunVolumes(ctx context.Context, c VolumeConfig) error {
 		}
 		return nil
 	}
-	defer runner.requests.accept(&operationEnv{ctx, c.Schedule, &runner.assignments, c.Node, runner.tracker, runner.report})()
+	defer runner.requests.accept(&operationEnv{ctx, c.Schedule, &runner.assignments, c.Node, runner.tracker, runner.report, c.Restic})()
 	for {
 		results.resend(ctx)
 		if !c.Clock.IsBehind() {
 			runner.run(ctx, time.Now)
+			if err := runner.removeResticCaches(ctx); err != nil {
+				c.Logger.Warn("cannot remove an unused backup cache; retrying", "err", err)
+			}
 		}
 		if !timeutil.Sleep(ctx, volumePollInterval) {
 			return nil
@@ -206,7 +214,7 @@ func (runner *volumeBackupRunner) unschedule(ctx context.Context, v cluster.Volu
 
 // poll backs up the volume if that is due. A destination that cannot be opened is a failure at once.
 func (runner *volumeBackupRunner) poll(ctx context.Context, v cluster.Volume, plan polledPlan, now func() time.Time) {
-	to, err := plan.open()
+	to, err := plan.writer(v, runner.node, runner.restic)
 	if err != nil {
 		plan.openErr = err.Error()
 	} else {
@@ -233,6 +241,9 @@ func (runner *volumeBackupRunner) poll(ctx context.Context, v cluster.Volume, pl
 // noteRequestedBackups makes the schedule consider the backups that users have requested.
 func (runner *volumeBackupRunner) noteRequestedBackups() {
 	for _, b := range runner.requests.takeWritten() {
+		if !b.failed && !b.scheduled.IsZero() {
+			runner.expiry[b.volume] = b.scheduled
+		}
 		if !b.failed {
 			delete(runner.next, b.volume) // the next attempt finds it
 		} else if suspects := runner.suspects[b.volume]; suspects != nil {
@@ -319,7 +330,7 @@ func predates(b archive.Backup, v cluster.Volume) bool {
 // read back is verified instead of being written again. Backups from the future, written while a clock
 // was ahead, neither expire nor displace others.
 func (run *backupRun) save(ctx context.Context, v cluster.Volume, now time.Time) (*cluster.VolumeBackup, error) {
-	backups, err := run.archive.List(ctx, func(b archive.Backup) bool { return belongsToSchedule(b, v, now) && !b.At.After(now) })
+	backups, err := run.destination.List(ctx, func(b archive.Backup) bool { return belongsToSchedule(b, v, now) && !b.At.After(now) })
 	if err != nil {
 		return nil, err
 	}
@@ -335,14 +346,14 @@ func (run *backupRun) save(ctx context.Context, v cluster.Volume, now time.Time)
 		newest := backups[n-1]
 		recent := now.Before(run.times.after(newest.At))
 		if suspects[newest.Name] == unverified {
-			sum, err := run.archive.Verify(ctx, newest.Name)
+			sum, err := run.destination.Verify(ctx, newest.Name)
 			switch {
 			case err == nil:
 				if delete(suspects, newest.Name); recent {
-					return run.finish(ctx, v, backups[:n-1], newest, sum.Bytes)
+					return run.finish(ctx, v, backups[:n-1], newest, backupResult{bytes: sum.Bytes})
 				}
 			case cluster.CodeOf(err) == cluster.CodeInvalid:
-				if suspects[newest.Name] = damaged; run.archive.Remove(ctx, newest.Name) == nil { // otherwise it expires later
+				if suspects[newest.Name] = damaged; run.destination.expire(ctx, []archive.Backup{newest}) == nil { // otherwise it expires later
 					backups = backups[:n-1]
 				}
 			case errors.Is(err, archive.ErrNoChecksum):
@@ -355,13 +366,17 @@ func (run *backupRun) save(ctx context.Context, v cluster.Volume, now time.Time)
 			return nil, run.postpone(ctx, v, backups, now)
 		}
 	}
-	written := archive.Backup{Name: run.plan.fileName(v, now), At: now}
-	sum, err := run.plan.write(ctx, run.archive, written.Name, run.node, v, io.Discard)
+	written := archive.Backup{Name: run.plan.backupName(v, now), At: now}
+	var result backupResult
+	_, err = run.requests.withGroup(v, run.plan.volumePlan, now, true, func(ticket *work.PauseTicket) (err error) {
+		result, err = run.plan.write(ctx, run.destination, now, ticket, func(int64) {})
+		return err
+	})
 	if err != nil {
 		suspects[written.Name] = unverified
 		return nil, err
 	}
-	return run.finish(ctx, v, backups, written, sum.Bytes)
+	return run.finish(ctx, v, backups, written, result)
 }
 
 // loadSuspects returns the volume's entry in suspects, limited to the stored backups. After a start
@@ -407,11 +422,11 @@ func (run *backupRun) postpone(ctx context.Context, v cluster.Volume, backups []
 }
 
 // finish schedules the backup after a verified one, and deletes the older ones that have expired.
-func (run *backupRun) finish(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup, size int64) (*cluster.VolumeBackup, error) {
+func (run *backupRun) finish(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup, result backupResult) (*cluster.VolumeBackup, error) {
 	delete(run.expiry, v.ID)
 	run.next[v.ID] = run.times.after(verified.At)
 	run.tracker.setDue(v.ID, run.times, verified.At, verified.At)
-	done := run.plan.result(run.archive.Location(verified.Name), verified.At, size)
+	done := run.plan.result(run.destination.Location(verified.Name), verified.At, result)
 	var err error
 	done.Shrink, err = run.removeExpired(ctx, v, older, verified)
 	return &done, err
@@ -433,7 +448,7 @@ func (run *backupRun) removeExpired(ctx context.Context, v cluster.Volume, older
 	}()
 	isInherited := func(b archive.Backup) bool { return run.plan.inherits(b, v) && b.At.Before(older[0].At) }
 	if len(older) > 0 {
-		listed, err := run.archive.List(ctx, func(b archive.Backup) bool { return b.Name == verified.Name || isInherited(b) })
+		listed, err := run.destination.List(ctx, func(b archive.Backup) bool { return b.Name == verified.Name || isInherited(b) })
 		i := slices.IndexFunc(listed, func(b archive.Backup) bool { return b.Name == verified.Name })
 		if err != nil || i < 0 { // without its size, the shrink guard cannot work
 			return nil, err
@@ -447,22 +462,17 @@ func (run *backupRun) removeExpired(ctx context.Context, v cluster.Volume, older
 	for i, b := range trusted {
 		dated[i] = datedBackup{b.At, b.Size}
 	}
-	expired, shrink := run.retain(ctx, v, dated, func(i int) string { return run.archive.Location(trusted[i].Name) })
+	expired, shrink := run.retain(ctx, v, dated, func(i int) string { return run.destination.Location(trusted[i].Name) })
 	if len(expired) == 0 {
-		return shrink, nil
+		return shrink, run.destination.expire(ctx, nil)
 	}
 	firstKept, isExpired := trusted[expired[len(expired)-1]+1], map[string]bool{}
 	for _, i := range expired {
 		isExpired[trusted[i].Name] = true
 	}
-	for _, b := range older {
-		if b.At.Before(firstKept.At) && b.Name != verified.Name && (isExpired[b.Name] || isSuspect(b)) {
-			if err := run.archive.Remove(ctx, b.Name); err != nil {
-				return shrink, err
-			}
-		}
-	}
-	return shrink, nil
+	return shrink, run.destination.expire(ctx, slices.DeleteFunc(slices.Clone(older), func(b archive.Backup) bool {
+		return !b.At.Before(firstKept.At) || b.Name == verified.Name || !isExpired[b.Name] && !isSuspect(b)
+	}))
 }
 
 // retain applies the volume's retention to its good backups, which are sorted oldest first and are

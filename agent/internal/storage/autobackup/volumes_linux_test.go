@@ -24,8 +24,20 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
+// plainVolumes is the part of a node whose volumes no task uses.
+type plainVolumes struct{}
+
+func (plainVolumes) ClusterID() cluster.ID { return cluster.ID{1} }
+
+func (plainVolumes) VolumesUsedWith(cluster.Volume) []cluster.Volume { return nil }
+
+func (plainVolumes) ReadVolume(ctx context.Context, v cluster.Volume, _ work.BackupOptions, read work.VolumeReader) error {
+	return read(ctx, v.HostPath, func(update func(context.Context) error) error { return update(ctx) })
+}
+
 // fakeVolumeSource is a node with one volume backed by a directory, and one that is not backed up.
 type fakeVolumeSource struct {
+	plainVolumes
 	volume    cluster.Volume
 	err       error
 	restarted bool // the next poll is that of a new agent
@@ -35,7 +47,7 @@ func (s *fakeVolumeSource) Volumes() []cluster.Volume {
 	return []cluster.Volume{s.volume, {Name: "cache", ID: cluster.ID{9}}}
 }
 
-func (s *fakeVolumeSource) BackUpVolume(ctx context.Context, v cluster.Volume, to io.Writer, _ time.Duration) error {
+func (s *fakeVolumeSource) ArchiveVolume(ctx context.Context, v cluster.Volume, to io.Writer, _ work.BackupOptions) error {
 	if s.err != nil {
 		return s.err
 	}

@@ -116,7 +116,7 @@ func (m *Manager) whilePaused(ctx context.Context, v cluster.Volume, opts Backup
 	}
 	p.mu.Unlock()
 	<-p.paused.Done()
-	duration := time.Since(p.start).Round(time.Millisecond)
+	duration := max(time.Since(p.start).Round(time.Millisecond), time.Millisecond)
 	if err == nil && !p.start.IsZero() {
 		m.log.Info("copied volume while its tasks were paused", "volume", v.Name, "for", duration)
 		if opts.Paused != nil {

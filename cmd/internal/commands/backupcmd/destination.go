@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -18,21 +19,27 @@ import (
 
 func destinationAdd(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "add", Short: "test and store a backup destination", Args: "NAME s3://BUCKET/PREFIX|DIR", MinArgs: 2, MaxArgs: 2,
-		Long: "A bucket's credentials are AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in -env-file, or else in the\n" +
+		Name: "add", Short: "test and store a backup destination", Args: "NAME LOCATION", MinArgs: 2, MaxArgs: 2,
+		Long: "LOCATION is s3://BUCKET/PREFIX or a directory. With -format restic, backups are incremental, and\n" +
+			"LOCATION can also be sftp:USER@HOST:/PATH or rest:https://HOST:PORT/PATH. The nodes then need restic\n" +
+			"0.17 or later. Keep a copy of the password outside the cluster: no backup opens without it.\n\n" +
+			"A bucket's credentials are AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in -env-file, or else in the\n" +
 			"environment. Without them, a terminal prompts for them. They are stored encrypted, and are never\n" +
-			"shown again. AWS_ENDPOINT_URL, AWS_REGION and AWS_S3_ADDRESSING_STYLE are read in the same way.\n\n" +
+			"shown again. AWS_ENDPOINT_URL, AWS_REGION and AWS_S3_ADDRESSING_STYLE are read in the same way,\n" +
+			"and so are RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD for a REST server.\n\n" +
 			"A directory must exist on the nodes, and should be shared storage, such as an NFS mount.\n\n" +
 			"Nothing is backed up until a policy names the destination: see `cluster backup policy set`.",
 		Example: "cluster backup destination add -endpoint https://s3.example.org offsite s3://backups/cluster\n" +
 			"cluster backup destination add -env-file s3.env -recipients-file keys.txt offsite s3://backups\n" +
-			"cluster backup destination add nas /mnt/backup",
-		Flags: append([]cli.Flag{
+			"cluster backup destination add nas /mnt/backup\n" +
+			"cluster backup destination add -format restic -password-file pw offsite s3://backups/cluster\n" +
+			"cluster backup destination add -format restic -password-file pw -ssh-key id_ed25519 nas sftp:backup@nas:/srv/cluster",
+		Flags: slices.Concat([]cli.Flag{
 			&cli.StringFlag{Name: "endpoint", Usage: "the `URL` of an S3-compatible store (default: Amazon S3)"},
 			&cli.StringFlag{Name: "s3-region", Usage: "the bucket's `REGION`"},
-			&cli.StringFlag{Name: "env-file", Usage: "read the S3 settings from NAME=VALUE lines in `FILE`, or - for standard input"},
+			&cli.StringFlag{Name: "env-file", Usage: "read the S3 or REST settings from NAME=VALUE lines in `FILE`, or - for standard input"},
 			&cli.BoolFlag{Name: "replace", Usage: "replace all settings of an existing destination"},
-		}, agekeys.RecipientFlags()...),
+		}, agekeys.RecipientFlags(), resticFlags()),
 		RunWithClient: refuseEmptyName(func(c *cli.Context, client *api.Client) error {
 			d, err := readDestination(c)
 			if err != nil {
@@ -50,6 +57,9 @@ func destinationAdd(app *cli.App) *cli.Command {
 			}
 			printWarnings(c, results)
 			c.Out.Line("Tested and stored backup destination %q", name)
+			if d.AppendOnly {
+				c.Out.Line("It is append-only, so no backup in it expires: delete old ones with restic forget on its server")
+			}
 			if !c.Bool("replace") {
 				c.Out.Line("Back up all volumes to it daily with `cluster backup policy set -destination %s`", name)
 			}
@@ -79,7 +89,11 @@ func readDestination(c *cli.Context) (d api.DestinationConfig, err error) {
 			return d, fmt.Errorf("read flag -env-file: %w", err)
 		}
 		setting = archive.ParseSettings(text, func(string) string { return "" }) // two accounts' settings must not mix
-	} else if !strings.HasPrefix(d.Location, "s3://") {
+	}
+	if err := readResticSettings(c, &d, setting); err != nil {
+		return d, err
+	}
+	if !strings.HasPrefix(d.Location, "s3://") && (!c.IsSet("env-file") || d.Format != "") {
 		return d, nil
 	}
 	if role, _ := strconv.ParseBool(setting("AWS_USE_INSTANCE_ROLE")); role {
@@ -125,9 +139,10 @@ func destinationList(app *cli.App) *cli.Command {
 				c.Out.Line("No backup destinations: add one with `cluster backup destination add`")
 				return nil
 			}
-			rows := [][]string{{"Name", "Location", "Endpoint", "Encrypted", "Used By"}}
+			rows := [][]string{{"Name", "Location", "Endpoint", "Format", "Encrypted", "Used By"}}
 			for _, d := range all {
-				rows = append(rows, []string{d.Name, d.Location, d.Endpoint, fmt.Sprint(len(d.Recipients) > 0), strings.Join(d.UsedBy, ", ")})
+				rows = append(rows, []string{d.Name, d.Location, d.Endpoint, d.DescribeFormat(),
+					fmt.Sprint(len(d.Recipients) > 0 || d.Format == api.FormatRestic), strings.Join(d.UsedBy, ", ")})
 			}
 			c.Out.Table(rows)
 			return nil

@@ -187,6 +187,9 @@ func backupPairs(c *cli.Context, client *api.Client, v *cluster.Volume) (list []
 	if b.At > 0 {
 		list = append(list, cli.Pair{Key: "Backup", Value: c.Out.Timestamp(b.At) + ", " + termfmt.Bytes(b.Bytes) + " in " + b.Place})
 	}
+	if newest := v.History().Newest; newest != nil && newest.Pause > 0 {
+		list = append(list, cli.Pair{Key: "Backup Pause", Value: newest.Pause.String()})
+	}
 	if b.Fault != "" {
 		list = append(list, cli.Pair{Key: "Backup Failed", Value: c.Out.Timestamp(b.Failed) + ": " + b.Fault})
 	}

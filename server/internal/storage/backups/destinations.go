@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/resticspec"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
@@ -36,14 +37,22 @@ type storedDestination struct {
 	name string
 }
 
-func credentialsPurpose(name string) string { return "backup destination: " + name }
+// credentialsPurpose includes the format, so that a server of 0.4.0 cannot open a restic destination. It
+// would have unencrypted archives written there.
+func credentialsPurpose(name, format string) string {
+	return strings.TrimSpace(format + " backup destination: " + name)
+}
 
-// IsBucket reports whether a location is in S3, and not a directory.
-func IsBucket(location string) bool { return strings.HasPrefix(location, "s3://") }
+func isS3(location string) bool { return strings.HasPrefix(location, "s3://") }
+
+// IsRemote reports whether a location is a bucket, or on an SFTP or REST server, and not a directory.
+func IsRemote(location string) bool {
+	return isS3(location) || resticspec.IsSFTP(location) || resticspec.IsREST(location)
+}
 
 // cleanLocation returns the form in which nodes report a location.
 func cleanLocation(location string) string {
-	if location == "" || IsBucket(location) {
+	if location == "" || IsRemote(location) {
 		return strings.TrimRight(location, "/")
 	}
 	return path.Clean(location)
@@ -76,14 +85,23 @@ func Destinations(sn *state.Snapshot) []api.Destination {
 	return all
 }
 
-// OpenDestination returns a destination with its credentials.
-func OpenDestination(sn *state.Snapshot, sealer Sealer, name string) (*api.DestinationConfig, error) {
+// OpenDestination returns a destination with its credentials, for a node. Instead of the password of a
+// restic destination, it has those of the given repositories.
+func OpenDestination(sn *state.Snapshot, sealer Sealer, name string, repositories ...string) (*api.DestinationConfig, error) {
+	d, err := unsealDestination(sn, sealer, name)
+	if err != nil {
+		return nil, err
+	}
+	return ForRepositories(*d, repositories...), nil
+}
+
+func unsealDestination(sn *state.Snapshot, sealer Sealer, name string) (*api.DestinationConfig, error) {
 	d, err := findDestination(sn, name)
 	if err != nil {
 		return nil, err
 	}
 	opened := &api.DestinationConfig{DestinationSettings: d.DestinationSettings}
-	text, err := sealer.OpenSecret(credentialsPurpose(name), d.Sealed)
+	text, err := sealer.OpenSecret(credentialsPurpose(name, d.Format), d.Sealed)
 	if err == nil {
 		err = json.Unmarshal(text, &opened.DestinationCredentials)
 	}
@@ -95,21 +113,26 @@ func OpenDestination(sn *state.Snapshot, sealer Sealer, name string) (*api.Desti
 
 // checkDestination leaves the bucket's settings and the recipients to the test on a node.
 func checkDestination(name string, d api.DestinationConfig) error {
-	hasS3Settings := d.Endpoint+d.Region+d.AddressingStyle != "" || d.DestinationCredentials != api.DestinationCredentials{}
-	switch text, _ := json.Marshal(d); { // it has only strings
+	hasS3Settings := d.Endpoint+d.Region+d.AddressingStyle+d.AccessKeyID+d.SecretAccessKey+d.SessionToken != ""
+	switch text, _ := json.Marshal(d); { // it cannot fail for these types
 	case !cluster.IsName(name, "-_"):
 		return fmt.Errorf("the name must be 1 to %d letters, digits, dashes and underscores", cluster.MaxNameLength)
 	case len(text) > maxDestinationSize:
 		return fmt.Errorf("its settings exceed the limit of %d KB", maxDestinationSize>>10)
-	case IsBucket(d.Location) && strings.ContainsAny(d.Location, "@?"):
+	case isS3(d.Location) && strings.ContainsAny(d.Location, "@?"):
 		return errors.New("the location must be s3://BUCKET/PREFIX, without credentials or parameters")
-	case IsBucket(d.Location):
-	case !path.IsAbs(d.Location):
-		return errors.New("the location must be s3://BUCKET/PREFIX, or an absolute directory path such as /mnt/backup")
-	case hasS3Settings:
+	case isS3(d.Location):
+	case strings.HasPrefix(d.Location, "s3:"): // restic's own syntax
+		return errors.New("the location must be s3://BUCKET/PREFIX: set the server with -endpoint")
+	case !IsRemote(d.Location) && !path.IsAbs(d.Location):
+		return errors.New("the location must be s3://BUCKET/PREFIX, or an absolute directory path such as /mnt/backup; " +
+			"with -format restic, it can also start with sftp: or rest:")
+	case hasS3Settings && !IsRemote(d.Location):
 		return errors.New("a directory has no endpoint, region or credentials: remove them, or use s3://BUCKET/PREFIX")
+	case hasS3Settings:
+		return errors.New("only a bucket has an endpoint, a region or an access key: remove them")
 	}
-	return nil
+	return checkFormat(d)
 }
 
 // PutDestination returns the swaps that store a destination. All servers must support typed fields,
@@ -124,13 +147,20 @@ func PutDestination(sn *state.Snapshot, sealer Sealer, name string, d api.Destin
 	case sn.Meta(key) == nil && len(storedDestinations(sn)) >= maxDestinations:
 		return nil, cluster.Errorf(cluster.CodeRejected, "the limit is %d destinations: remove one first", maxDestinations)
 	}
+	if p := readPolicies(sn).Snapshots; p != nil && p.Destination == name && !canStoreFiles(d.DestinationSettings) {
+		return nil, cluster.Errorf(cluster.CodeRejected, "the policy for snapshots uses it, and needs a bucket or a directory "+
+			"that is not append-only: use another name")
+	}
+	if err := checkSameRepositories(sn, sealer, name, d); err != nil {
+		return nil, err
+	}
 	credentials, err := json.Marshal(d.DestinationCredentials)
 	if err != nil {
 		return nil, err
 	}
 	stored := storedDestination{DestinationSettings: d.DestinationSettings}
 	stored.Location = cleanLocation(d.Location)
-	if stored.Sealed, err = sealer.SealSecret(credentialsPurpose(name), credentials); err != nil {
+	if stored.Sealed, err = sealer.SealSecret(credentialsPurpose(name, d.Format), credentials); err != nil {
 		return nil, err
 	}
 	text, err := json.Marshal(stored)
@@ -194,7 +224,7 @@ func TestNodes(sn *state.Snapshot, leader cluster.ID, name, location string) []c
 	}
 	nodes := []cluster.ID{leader}
 	for n := range sn.Nodes() {
-		if n.ID != leader && canRead(n) && (writers[n.ID] || !IsBucket(location)) {
+		if n.ID != leader && canRead(n) && (writers[n.ID] || !IsRemote(location)) {
 			nodes = append(nodes, n.ID)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/resticspec"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
@@ -83,6 +84,9 @@ func SetSnapshotPolicy(sn *state.Snapshot, sealer Sealer, req api.BackupPolicyRe
 		stored.SealedPassphrase = nil
 	case req.Policy.MaxPause != 0:
 		err = cluster.Errorf(cluster.CodeInvalid, "a snapshot pauses no tasks: remove the maximum pause")
+	case !storesFiles(sn, req.Policy.Destination):
+		err = cluster.Errorf(cluster.CodeInvalid, "snapshots are files, which destination %q cannot store: "+
+			"use a bucket or a directory that is not append-only", req.Policy.Destination)
 	case len(req.Policy.Exclude.List()) > 0:
 		err = cluster.Errorf(cluster.CodeInvalid, "a snapshot has no files to exclude: remove the patterns")
 	case req.Passphrase != "":
@@ -150,10 +154,14 @@ func Assignments(sn *state.Snapshot, sealer Sealer, node cluster.ID) (api.Backup
 		}
 		if a.Policy != nil && !a.Policy.Off {
 			var err error
-			if a.Destination, err = OpenDestination(sn, sealer, a.Policy.Destination); cluster.CodeOf(err) == cluster.CodeUnavailable {
+			a.Destination, err = OpenDestination(sn, sealer, a.Policy.Destination, resticspec.Repositories(v)...)
+			switch n := sn.Node(node); {
+			case cluster.CodeOf(err) == cluster.CodeUnavailable:
 				return nil, err
-			} else if err != nil {
+			case err != nil:
 				a.Error = err.Error()
+			case a.Destination.Format != "" && (n == nil || !n.KnowsBackupFields05()): // it would write unencrypted archives
+				a.Destination, a.Error = nil, "the node runs an older version, which cannot use restic: upgrade it with `cluster upgrade`"
 			}
 		}
 		all[v.ID] = a
@@ -184,11 +192,11 @@ func Warnings(sn *state.Snapshot, all ...*cluster.Volume) (warnings []string) {
 				"upgrade it with `cluster upgrade`", describeVolume(v), n.Name))
 		}
 	}
-	return warnings
+	return append(warnings, resticWarnings(sn, all)...)
 }
 
 // ContinuesOn reports whether the volume would be backed up on the node.
 func ContinuesOn(sn *state.Snapshot, v *cluster.Volume, n *cluster.Node) bool {
 	p, _ := v.EffectiveBackupPolicy(n.BackupBlock(), readPolicies(sn).Volumes)
-	return !p.Off && n.FollowsBackupPolicies()
+	return !p.Off && n.FollowsBackupPolicies() && (!usesRestic(sn, p) || hasRestic(n))
 }

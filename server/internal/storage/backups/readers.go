@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/resticspec"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
@@ -21,14 +22,18 @@ type Reader struct {
 	Location    string
 	Node        cluster.ID // zero for the leader
 	Destination string     // the stored destination with a bucket's credentials; "" for the node's backup block
+	Archives    bool       // it reads archives, whatever the destination's format
 }
 
 // Request returns the request that makes the reader's node access the volume's backups.
 func (r Reader) Request(sn *state.Snapshot, sealer Sealer, v *cluster.Volume) (req api.ArchiveRequest, err error) {
 	req.Volume, req.Epoch, req.Cluster = *v, Epoch(sn), ClusterID(sn)
 	if r.Destination != "" {
-		req.Destination, err = OpenDestination(sn, sealer, r.Destination)
-	} else if !IsBucket(r.Location) {
+		req.Destination, err = OpenDestination(sn, sealer, r.Destination, resticspec.Repositories(v)...)
+		if err == nil && r.Archives {
+			req.Destination.Format, req.Destination.RepositoryPasswords = "", nil
+		}
+	} else if !IsRemote(r.Location) {
 		req.Destination = &api.DestinationConfig{DestinationSettings: api.DestinationSettings{Location: r.Location}}
 	}
 	return req, err
@@ -77,16 +82,23 @@ func Locations(sn *state.Snapshot, v *cluster.Volume) []string {
 // Readers returns the ways to read one of the volume's locations, best first. The leader reads a
 // stored bucket itself, so that no further node gets its credentials.
 func Readers(sn *state.Snapshot, v *cluster.Volume, location string) (readers []Reader) {
+	var ofRestic []Reader
 	for _, d := range storedDestinations(sn) {
-		if IsBucket(location) && d.Location == location {
-			readers = append(readers, Reader{Location: location, Destination: d.name})
+		if d.Location != location {
+			continue
+		}
+		if d.Format == api.FormatRestic && ofRestic == nil {
+			ofRestic = resticReaders(sn, v, d)
+		}
+		if isS3(location) { // a restic destination can have replaced one with archives
+			readers = append(readers, Reader{Location: location, Destination: d.name, Archives: true})
 		}
 	}
 	var likely, others, failed []Reader
 	for n := range sn.Nodes() {
 		r, hasBlock := Reader{Location: location, Node: n.ID}, cleanLocation(n.BackupBlock().To) == location
 		switch {
-		case !canRead(n), IsBucket(location) && !hasBlock:
+		case !canRead(n), IsRemote(location) && !hasBlock:
 		case n.ID == v.Holder() && v.Lost(n):
 			failed = append(failed, r)
 		case n.ID == v.History().NodeID, n.ID == v.Holder():
@@ -98,7 +110,7 @@ func Readers(sn *state.Snapshot, v *cluster.Volume, location string) (readers []
 		}
 	}
 	readers = slices.Concat(readers, likely, others)
-	return append(readers[:min(len(readers), maxReaders)], failed...)
+	return slices.Concat(ofRestic, readers[:min(len(readers), maxReaders)], failed)
 }
 
 // IsStored reports whether the cluster can look for the volume's newest backup without the user's help.

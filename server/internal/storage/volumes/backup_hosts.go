@@ -58,7 +58,7 @@ func (m *Manager) RecordBackup(ctx context.Context, v *cluster.Volume, reported 
 			"expected at most %d recipients, each an age public key", v.Name, maxRecipients)
 	}
 	byNode := !host.NodeID.IsZero()
-	if backups.IsBucket(reported.Place) {
+	if backups.IsRemote(reported.Place) {
 		host.NodeID, host.Hostname = cluster.ID{}, ""
 	}
 	next := *v
@@ -75,7 +75,7 @@ func (m *Manager) RecordBackup(ctx context.Context, v *cluster.Volume, reported 
 	if typed && byNode && reported.At != 0 {
 		written := &cluster.VolumeBackup{At: reported.At, Place: reported.Place, Bytes: reported.Bytes, Host: &host}
 		if fields05 {
-			written.Disk = reported.Disk
+			written.Disk, written.Pause = reported.Disk, reported.Pause
 		}
 		next.BackupHistory = backups.HistoryAfterBackup(m.core.Snapshot(), v, written)
 	}
@@ -148,7 +148,7 @@ func (m *Manager) updateBackupHostKeys(ctx context.Context, v *cluster.Volume, h
 // successful backup.
 func mergeBackupStatus(before, reported *cluster.VolumeBackup) *cluster.VolumeBackup {
 	next := *reported
-	next.Host, next.Shrink, next.ShrinkDismissed, next.Disk = nil, nil, 0, "" // RecordBackup validates these
+	next.Host, next.Shrink, next.ShrinkDismissed, next.Disk, next.Pause = nil, nil, 0, "", 0 // RecordBackup validates these
 	if before != nil {
 		next.Shrink, next.ShrinkDismissed = before.Shrink, before.ShrinkDismissed
 	}

@@ -53,6 +53,7 @@ func (s Search) listDeleted(ctx context.Context, sn *state.Snapshot) []*listing 
 	}
 	named := s.list(ctx, sn, &cluster.Volume{Namespace: s.Namespace, Name: s.Name}, backups.SearchLocations(sn))
 	known, own := backups.KnownIDs(sn, s.Name), backups.ClusterID(sn)
+	named = append(named, s.listRepositories(ctx, sn, named, known)...)
 	classify(named, func(b api.StoredBackup) (api.BackupOrigin, bool) {
 		if b.Cluster.IsZero() || b.Cluster != own {
 			return api.OriginUnconfirmed, !known[b.Volume]

@@ -163,6 +163,9 @@ func (m *Manager) runRecovery(req RecoverRequest, r *recovery) error {
 	}
 	if err == nil && req.Lost {
 		found := sources[0]
+		if planned, _, err := planReplacement(m.core.Snapshot(), req.Volume, req.NodeID, newID()); err == nil {
+			found = sourceFor(m.core.Snapshot(), sources, planned.Holder())
+		}
 		err = req.Client.Verify(ctx, found.node, found.request, progress)
 		if err != nil && found.previous != "" && cluster.ReasonOf(err) != cluster.ErrorIdentityRequired {
 			err = fmt.Errorf("%w: to restore the previous backup instead, add its name, %s", err, found.previous)
@@ -177,7 +180,7 @@ func (m *Manager) runRecovery(req RecoverRequest, r *recovery) error {
 			return err
 		}
 	}
-	from, err := req.Client.Read(ctx, sources[0].node, sources[0].request)
+	from, err := sourceFor(m.core.Snapshot(), sources, target.Holder()).open(ctx, req.Client, progress)
 	if err == nil {
 		defer from.Close()
 		var warning string
