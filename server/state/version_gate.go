@@ -105,9 +105,16 @@ func (j *RegisterJob) version() byte   { return gateOf(j.Job).commandVersion }
 func (j *LaunchJob) version() byte     { return gateOf(j.Job).commandVersion }
 func (a *WithAdmission) version() byte { return gateOf(storedJob(a)).commandVersion }
 
-// hasBackupPolicy05 reports whether a backup policy has a setting that release 0.4.0 would ignore. That
-// release would delete the backups that only a calendar rule keeps.
+// hasBackupPolicy05 reports whether a backup policy or destination has a setting that release 0.4.0 would
+// ignore. That release would delete the backups that only a calendar rule keeps, and have unencrypted
+// archives written to a restic destination.
 func (sn *Snapshot) hasBackupPolicy05() bool {
+	for _, value := range sn.Metas(metakey.DestinationPrefix) {
+		var destination struct{ Format string }
+		if json.Unmarshal(value, &destination) == nil && destination.Format != "" {
+			return true
+		}
+	}
 	var ofCluster struct{ Volumes, Snapshots cluster.BackupPolicy }
 	_ = json.Unmarshal(sn.Meta(metakey.BackupPolicies), &ofCluster) // the key is missing until a policy is set
 	for v := range sn.volumes.Values() {

@@ -92,6 +92,8 @@ func TestCalendarRetentionIsUnreadableForOlderServers(t *testing.T) {
 		{ofCluster(`{"Volumes": {"Keep": 3}}`), false},
 		{ofCluster(`{"Volumes": {"KeepDaily": 3}}`), true},
 		{ofCluster(`{"Snapshots": {"KeepWeekly": 3}}`), true},
+		{&SetMeta{Key: metakey.DestinationPrefix + "nas", Value: []byte(`{"Location": "/mnt"}`)}, false},
+		{&SetMeta{Key: metakey.DestinationPrefix + "nas", Value: []byte(`{"Format": "restic"}`)}, true},
 	} {
 		s := newTestStore(t)
 		s.mustApply(c.command)

@@ -24,6 +24,7 @@ func (h *storageHandler) storedBackupEndpoints() map[api.Route]endpoint {
 		api.NodeArchiveList:     {node: h.nodeOfQuery},
 		api.NodeArchiveVerify:   {node: h.nodeOfQuery},
 		api.NodeResticVolumes:   {node: h.nodeOfQuery},
+		api.NodeArchiveDisk:     {node: h.nodeOfQuery},
 		api.NodeArchiveRead:     {node: h.nodeOfQuery},
 		api.NodeArchiveFind:     {node: h.nodeOfQuery},
 		api.NodeArchiveFiles:    {node: h.nodeOfQuery},

@@ -37,11 +37,7 @@ type storedDestination struct {
 	name string
 }
 
-// credentialsPurpose includes the format, so that a server of 0.4.0 cannot open a restic destination. It
-// would have unencrypted archives written there.
-func credentialsPurpose(name, format string) string {
-	return strings.TrimSpace(format + " backup destination: " + name)
-}
+func credentialsPurpose(name string) string { return "backup destination: " + name }
 
 func isS3(location string) bool { return strings.HasPrefix(location, "s3://") }
 
@@ -101,7 +97,7 @@ func unsealDestination(sn *state.Snapshot, sealer Sealer, name string) (*api.Des
 		return nil, err
 	}
 	opened := &api.DestinationConfig{DestinationSettings: d.DestinationSettings}
-	text, err := sealer.OpenSecret(credentialsPurpose(name, d.Format), d.Sealed)
+	text, err := sealer.OpenSecret(credentialsPurpose(name), d.Sealed)
 	if err == nil {
 		err = json.Unmarshal(text, &opened.DestinationCredentials)
 	}
@@ -160,7 +156,7 @@ func PutDestination(sn *state.Snapshot, sealer Sealer, name string, d api.Destin
 	}
 	stored := storedDestination{DestinationSettings: d.DestinationSettings}
 	stored.Location = cleanLocation(d.Location)
-	if stored.Sealed, err = sealer.SealSecret(credentialsPurpose(name, d.Format), credentials); err != nil {
+	if stored.Sealed, err = sealer.SealSecret(credentialsPurpose(name), credentials); err != nil {
 		return nil, err
 	}
 	text, err := json.Marshal(stored)
