@@ -54,6 +54,7 @@ var rows = []row{
 	{"dns", (*bench).dns},
 	{"nomad", (*bench).compareWithNomad},
 	{"move", (*bench).move},
+	{"backup", (*bench).backup},
 }
 
 // isolatedRow returns a row that runs in new network and PID namespaces, where it can use any port and leaves
