@@ -42,6 +42,16 @@ func (g *TaskGroup) MountsPersistentVolume(t *Task) bool {
 	return slices.ContainsFunc(t.VolumeMounts, func(m VolumeMount) bool { return g.Volumes[m.Volume] != nil })
 }
 
+// WrittenVolumes returns the persistent volumes that the task can write to, each once.
+func (g *TaskGroup) WrittenVolumes(t *Task) (written []*VolumeRequest) {
+	for _, m := range t.VolumeMounts {
+		if v := g.Volumes[m.Volume]; v != nil && !v.ReadOnly && !m.ReadOnly && !slices.Contains(written, v) {
+			written = append(written, v)
+		}
+	}
+	return written
+}
+
 // mountableNames returns the names that volume_mount blocks can use.
 func (g *TaskGroup) mountableNames() []string {
 	names := sortedNames(g.Volumes)

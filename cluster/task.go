@@ -77,7 +77,8 @@ const Signals = "SIGABRT,SIGALRM,SIGBUS,SIGCHLD,SIGCONT,SIGFPE,SIGHUP,SIGILL,SIG
 // Action defines a command that users can run in a task.
 type Action struct {
 	// Name is the action name, unique within the task. Actions named before-backup and after-backup
-	// run around each backup of a volume that the task mounts.
+	// run around each backup of a volume that the task mounts. The output of backup-dump is the backup of
+	// the one volume that it writes to, and backup-load reads it.
 	Name string `hcl:"name,label"`
 	// Command is the command to run.
 	Command string `hcl:"command,required"`

@@ -231,6 +231,19 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
+func TestDumpOfSeveralVolumesWarns(t *testing.T) {
+	j := decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "g", "Volumes": {"a": {"Type": "host", "Source": "a"}, "b": {"Type": "host", "Source": "b"}},
+		"Tasks": [{"Name": "t", "Driver": "raw_exec", "Actions": [{"Name": "backup-dump", "Command": "x"}],
+			"VolumeMounts": [{"Volume": "a", "Destination": "/a"}, {"Volume": "b", "Destination": "/b"}]}]}]}`)
+	if have := j.Warnings().Lines(); !strings.Contains(have, "writes to several") || !strings.Contains(have, "no action backup-load") {
+		t.Errorf("warnings = %q", have)
+	}
+	j.TaskGroups[0].Tasks[0].VolumeMounts[1].ReadOnly = true
+	if have := j.Warnings().Lines(); strings.Contains(have, "writes to several") {
+		t.Errorf("with one writable volume, warnings = %q", have)
+	}
+}
+
 // A reference to an unknown port reaches the task uninterpolated, which then fails far from the
 // cause.
 func TestUnknownPortReferencesWarn(t *testing.T) {

@@ -314,6 +314,7 @@ type Backup struct {
 	ID     string // the volume's short ID
 	At     time.Time
 	Size   int64 // of the stored file, in bytes
+	Dump   bool  // ".dump" follows the time in its name
 }
 
 const (
@@ -321,7 +322,7 @@ const (
 	backupSuffix = ".tar.zst"
 )
 
-var backupNamePattern = lazy.Regexp(`^(.+)-([0-9a-f]{8})-(\d{8}-\d{6})\.tar\.zst(?:\.age)?$`)
+var backupNamePattern = lazy.Regexp(`^(.+)-([0-9a-f]{8})-(\d{8}-\d{6})(\.dump)?\.tar\.zst(?:\.age)?$`)
 
 // NameFor returns the file name for a scheduled backup of the volume.
 func NameFor(v *cluster.Volume, at time.Time) string {
@@ -348,7 +349,7 @@ func (a *Archive) List(ctx context.Context, keep func(Backup) bool) (backups []B
 		if found == nil {
 			continue
 		}
-		b := Backup{Name: file.name, Volume: found[1], ID: found[2]}
+		b := Backup{Name: file.name, Volume: found[1], ID: found[2], Dump: found[4] != ""}
 		if b.At, err = time.Parse(timeLayout, found[3]); err != nil || !keep(b) {
 			continue
 		}

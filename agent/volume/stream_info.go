@@ -34,6 +34,7 @@ type Info struct {
 	Capabilities []cluster.VolumeCapability
 	Namespace    string     // "" if the backup does not record it
 	Cluster      cluster.ID // zero if the backup does not record it
+	Dump         bool       // it has the output of a dump command instead of the volume's files
 }
 
 // InfoOf returns what a backup records of a volume in the given cluster, except for its size.
@@ -44,6 +45,9 @@ func InfoOf(v cluster.Volume, in cluster.ID) Info {
 // records returns the PAX records of a backup's first header.
 func (i Info) records() map[string]string {
 	records := map[string]string{"comment": streamMagic, paxTotalSize: strconv.FormatInt(i.Size, 10)}
+	if i.Dump {
+		records["comment"] = dumpMagic
+	}
 	var modes []string
 	for _, c := range i.Capabilities {
 		modes = lists.AppendUnique(modes, c.AccessMode)
@@ -64,9 +68,10 @@ func (i Info) records() map[string]string {
 // and for any other input.
 func ParseInfo(start []byte) (i Info) {
 	h, err := tar.NewReader(bytes.NewReader(start)).Next()
-	if err != nil || h.PAXRecords["comment"] != streamMagic {
+	if err != nil || h.PAXRecords["comment"] != streamMagic && h.PAXRecords["comment"] != dumpMagic {
 		return i
 	}
+	i.Dump = h.PAXRecords["comment"] == dumpMagic
 	i.Size, _ = strconv.ParseInt(h.PAXRecords[paxTotalSize], 10, 64) // 0 if it is missing
 	i.Namespace = h.PAXRecords[paxNamespace]
 	i.Cluster, _ = cluster.ParseID(h.PAXRecords[paxCluster]) // zero if it is missing

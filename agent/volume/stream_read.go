@@ -160,6 +160,9 @@ func (r *streamReader) readAll(ctx context.Context, each func(*tar.Header, io.Re
 func (r *streamReader) readHeader(magic string) (*tar.Header, error) {
 	r.incremental = magic == syncMagic
 	first, err := tar.NewReader(r).Next()
+	if err == nil && magic == streamMagic && first.PAXRecords["comment"] == dumpMagic {
+		magic = dumpMagic
+	}
 	if err != nil || first.Typeflag != tar.TypeXGlobalHeader || first.PAXRecords["comment"] != magic {
 		if err == nil || errors.Is(err, tar.ErrHeader) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			return nil, cluster.Errorf(cluster.CodeInvalid, "read volume backup: the input is not a volume backup, or is from a newer version: "+

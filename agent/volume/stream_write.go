@@ -25,7 +25,9 @@ import (
 // A stream without the trailer is truncated, whatever else it contains.
 const (
 	streamMagic = "cluster volume 1"
-	blockSize   = treecopy.BlockSize
+	// dumpMagic replaces it in the header of a dump, so that 0.4.0 does not restore that as files.
+	dumpMagic = "cluster dump 1"
+	blockSize = treecopy.BlockSize
 )
 
 // Sum is the checksum and size of a stream.

@@ -3,8 +3,10 @@
 package work
 
 import (
+	"cmp"
 	"context"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/cluster/cluster/agent/volume"
@@ -56,6 +58,17 @@ func (n *Node) ReadVolume(ctx context.Context, v cluster.Volume, opts BackupOpti
 		return err
 	}
 	return n.volumes.Read(ctx, v, opts, read)
+}
+
+// HasDump reports whether a running task has a dump command for the volume.
+func (n *Node) HasDump(v cluster.Volume) bool { return n.volumes.HasDump(v) }
+
+// DumpVolume runs that command, and calls store with a temporary directory that has its complete output.
+func (n *Node) DumpVolume(ctx context.Context, v cluster.Volume, store func(dir string) error) error {
+	if err := n.volumes.CheckIntact(v); err != nil {
+		return err
+	}
+	return n.volumes.Dump(ctx, v, store)
 }
 
 // VolumesUsedWith returns the other volumes of the allocations that use v.
@@ -127,6 +140,12 @@ func (r *allocRunner) activeTasks() (all []nodevolumes.Task) {
 			all = append(all, nodevolumes.Task{
 				Spec: rec.spec(i), ID: taskID(r.id, t.Name, t.Attempt), Starting: starting,
 				RunAction: func(ctx context.Context, action string) error { return r.runBackupHook(ctx, rec, i, action) },
+				StreamAction: func(ctx context.Context, action string, stdin io.ReadCloser, stdout io.Writer) error {
+					return r.runBackupAction(ctx, rec, i, action, stdin, stdout)
+				},
+				Ready: rec.isServing(t.Name) && !slices.ContainsFunc(rec.activeChecks(), func(c allocCheck) bool {
+					return cmp.Or(c.task, t.Name) == t.Name && !c.allowsHealthy(rec.Checks[c.id])
+				}),
 			})
 		}
 	}

@@ -7,4 +7,6 @@ package project
 var BackupActions = []string{
 	"before-backup",
 	"after-backup",
+	"backup-dump",
+	"backup-load",
 }

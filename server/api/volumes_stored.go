@@ -44,6 +44,8 @@ type StoredBackup struct {
 	At        time.Time
 	Encrypted bool   // with age, so that reading it needs an identity
 	Format    string `json:",omitempty"` // as in DestinationSettings; restic encrypts everything
+	// Dump is set if it is the output of the action backup-dump. A running task loads it.
+	Dump bool `json:",omitempty"`
 	// Location is set if the volume's node has not listed the backup. Only RecoverVolume restores it then.
 	Location string       `json:",omitempty"`
 	Origin   BackupOrigin `json:",omitempty"`

@@ -40,7 +40,7 @@ func (r archiveReader) history(ctx context.Context, req api.ArchiveRequest) ([]a
 		}
 		if !req.ByName || checkOrigin(req, b, origins[b.ID]) == nil {
 			stored = append(stored, api.StoredBackup{Name: b.Name, At: b.At, Encrypted: strings.HasSuffix(b.Name, archive.EncryptedSuffix),
-				Volume: b.ID, Cluster: origins[b.ID].Cluster})
+				Dump: b.Dump, Volume: b.ID, Cluster: origins[b.ID].Cluster})
 		}
 	}
 	return stored, err

@@ -32,7 +32,7 @@ func (o *Operations) withGroup(v cluster.Volume, plan volumePlan, at time.Time, 
 	}
 	tickets, started := work.SharePause(len(others)+1), make([]*operation, len(others))
 	for i, other := range others {
-		own := planFor(env.schedule, env.assignments.cached(), other)
+		own := planFor(env.schedule, env.assignments.cached(), other).forBackup(env.node, other)
 		if sameSchedule(plan.policy, own.policy) && !o.isFailing(other.ID) {
 			// This fails if the volume is busy. Its own schedule covers it then.
 			started[i], _ = o.start(other, api.VolumeOperation{Backup: own.backupName(other, at), Started: at}, func(op *operation) (string, error) {

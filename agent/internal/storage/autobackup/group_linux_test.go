@@ -47,7 +47,7 @@ func (n *groupNode) ArchiveVolume(ctx context.Context, v cluster.Volume, to io.W
 }
 
 func TestVolumesWithTheSameScheduleAreBackedUpTogether(t *testing.T) {
-	node, all, d := new(groupNode), api.BackupAssignments{}, new(api.DestinationConfig)
+	node, all, d := &groupNode{fakeVolumeStore: new(fakeVolumeStore)}, api.BackupAssignments{}, new(api.DestinationConfig)
 	d.Location = t.TempDir()
 	add := func(name string, interval time.Duration) {
 		v := cluster.Volume{Name: name, ID: cluster.ID{byte(len(all) + 1)}, HostPath: t.TempDir()}

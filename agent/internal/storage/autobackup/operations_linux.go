@@ -207,7 +207,7 @@ func (o *Operations) latestState(id cluster.ID) *api.VolumeOperation {
 // startBackup backs up a volume. It deletes no expired backups, so that a backup before a restore
 // cannot remove the one to restore. The schedule does that later.
 func (o *Operations) startBackup(env *operationEnv, v cluster.Volume, maxPause time.Duration) (*operation, error) {
-	now, plan := time.Now(), env.plan(env.ctx, v)
+	now, plan := time.Now(), env.plan(env.ctx, v).forBackup(env.node, v)
 	plan.policy.MaxPause = cmp.Or(maxPause, plan.policy.MaxPause)
 	return o.start(v, api.VolumeOperation{Backup: plan.backupName(v, now), Started: now}, func(op *operation) (warning string, err error) {
 		return o.withGroup(v, plan, now, false, func(ticket *work.PauseTicket) error { return env.backUp(v, plan, now, ticket, op) })

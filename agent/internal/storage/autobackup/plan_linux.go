@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -25,6 +26,7 @@ type volumePlan struct {
 	// predecessors and epoch are as in api.BackupAssignment.
 	predecessors []cluster.VolumePredecessor
 	epoch        uint64
+	dump         bool // the next backup is a dump; see forBackup
 }
 
 // BlockOf returns the part of a backup block that a node announces.
@@ -67,9 +69,30 @@ func openBlock(block config.VolumeBackup) (*archive.Archive, error) {
 // backupName returns the name of a backup that starts at the given time.
 func (p volumePlan) backupName(v cluster.Volume, at time.Time) string {
 	if isRestic(&p.destination) {
-		return resticBackupName(v.Name, v.ID, at)
+		return resticBackupName(v.Name, v.ID, at, p.dump)
 	}
-	return archive.Recipients(p.destination.Recipients).NameFor(&v, at)
+	name := baseName(v.Name, v.ID, at, p.dump) + archiveSuffix
+	if len(p.destination.Recipients) > 0 {
+		name += archive.EncryptedSuffix
+	}
+	return name
+}
+
+// baseName returns the name of a backup without the suffix of its format.
+func baseName(volume string, id cluster.ID, at time.Time, dump bool) string {
+	name := strings.TrimSuffix(archive.NameFor(&cluster.Volume{Name: volume, ID: id}, at), archiveSuffix)
+	if dump {
+		name += ".dump"
+	}
+	return name
+}
+
+const archiveSuffix = ".tar.zst"
+
+// forBackup returns the plan for a backup that starts now.
+func (p volumePlan) forBackup(node volumeSource, v cluster.Volume) volumePlan {
+	p.dump = node.HasDump(v)
+	return p
 }
 
 // result returns the report of a successful backup.

@@ -6,7 +6,6 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
@@ -55,12 +54,13 @@ func (r *Restic) repository(d api.DestinationConfig, v cluster.Volume, id cluste
 }
 
 // resticBackupName returns the name of a snapshot in lists. It is that of an archive with another suffix.
-func resticBackupName(volume string, id cluster.ID, at time.Time) string {
-	return strings.TrimSuffix(archive.NameFor(&cluster.Volume{Name: volume, ID: id}, at), ".tar.zst") + resticspec.BackupSuffix
+func resticBackupName(volume string, id cluster.ID, at time.Time, dump bool) string {
+	return baseName(volume, id, at, dump) + resticspec.BackupSuffix
 }
 
 func describeSnapshot(volume string, id cluster.ID, s restic.Snapshot) archive.Backup {
-	return archive.Backup{Name: resticBackupName(volume, id, s.Time), Volume: volume, ID: id.Short(), At: s.Time, Size: s.Summary.Bytes}
+	return archive.Backup{Name: resticBackupName(volume, id, s.Time, s.IsDump()), Volume: volume, ID: id.Short(), At: s.Time,
+		Size: s.Summary.Bytes, Dump: s.IsDump()}
 }
 
 // removeResticCaches removes the caches of the volumes that the servers no longer have this node back up

@@ -70,7 +70,8 @@ func (r resticReader) history(ctx context.Context, req api.ArchiveRequest) ([]ap
 	all, err := r.list(ctx, req)
 	stored := []api.StoredBackup{}
 	for _, b := range all {
-		stored = append(stored, api.StoredBackup{Name: b.Name, At: b.At, Format: api.FormatRestic, Volume: b.ID, Cluster: b.snapshot.Cluster()})
+		stored = append(stored, api.StoredBackup{Name: b.Name, At: b.At, Format: api.FormatRestic, Dump: b.Dump,
+			Volume: b.ID, Cluster: b.snapshot.Cluster()})
 	}
 	return stored, err
 }
@@ -100,30 +101,33 @@ func (r resticReader) files(ctx context.Context, req api.ArchiveRequest, _ func(
 	return files, err
 }
 
-func (r resticReader) restore(ctx context.Context, req api.ArchiveRequest, name filetree.Name, progress func(int64)) (restic.Restored, error) {
+func (r resticReader) restore(ctx context.Context, req api.ArchiveRequest, name filetree.Name,
+	progress func(int64)) (_ restic.Restored, info volume.Info, err error) {
 	b, err := r.find(ctx, req)
 	if err != nil {
-		return restic.Restored{}, err
+		return restic.Restored{}, info, err
 	}
+	info = volume.InfoOf(req.Volume, b.snapshot.Cluster())
+	info.Dump = b.Dump
 	restored, err := b.repository.Restore(ctx, b.snapshot.ID, name, progress)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = volume.NoSuchPath(name)
 	}
-	return restored, err
+	return restored, info, err
 }
 
 func (r resticReader) open(ctx context.Context, req api.ArchiveRequest, progress func(int64)) (io.ReadCloser, error) {
-	restored, err := r.restore(ctx, req, ".", progress)
+	restored, info, err := r.restore(ctx, req, ".", progress)
 	if err != nil {
 		return nil, err
 	}
-	from := streamTree(ctx, volume.Tree{Dir: restored.Dir(), Info: volume.InfoOf(req.Volume, req.Cluster), Consume: true})
+	from := streamTree(ctx, volume.Tree{Dir: restored.Dir(), Info: info, Consume: true})
 	return readCloser{io.TeeReader(from, &byteCounter{report: progress}),
 		closerFunc(func() error { return errors.Join(from.Close(), restored.Close()) })}, nil
 }
 
 func (r resticReader) extract(ctx context.Context, req api.ArchiveRequest, to io.Writer, progress func(int64)) (string, error) {
-	restored, err := r.restore(ctx, req, req.Path, progress)
+	restored, _, err := r.restore(ctx, req, req.Path, progress)
 	if err != nil {
 		return "", err
 	}

@@ -84,17 +84,26 @@ func (w *resticWriter) Location(name string) string { return w.own.Destination.L
 // Close implements backupWriter.
 func (*resticWriter) Close() {}
 
-func (w *resticWriter) write(ctx context.Context, at time.Time, opts work.BackupOptions, progress func(int64)) (int64, error) {
+func (w *resticWriter) write(ctx context.Context, p volumePlan, at time.Time, opts work.BackupOptions, progress func(int64)) (int64, error) {
 	if err := w.own.list(ctx); err != nil {
 		return 0, err
 	}
 	var written restic.Snapshot
-	before := *w.own.listing
-	err := w.node.ReadVolume(ctx, w.volume, opts, func(ctx context.Context, dir string, pause func(func(context.Context) error) error) (err error) {
-		written, err = w.own.Backup(ctx, before, restic.BackupRequest{Dir: dir, Exclude: opts.Exclude, Pause: pause,
-			Cluster: w.node.ClusterID(), At: at, Progress: progress})
-		return err
-	})
+	var err error
+	before, req := *w.own.listing, restic.BackupRequest{Exclude: opts.Exclude, Cluster: w.node.ClusterID(), At: at, Progress: progress}
+	if p.dump {
+		err = w.node.DumpVolume(ctx, w.volume, func(dir string) (err error) {
+			req.Dir = dir
+			written, err = w.own.BackUpDump(ctx, before, req)
+			return err
+		})
+	} else {
+		err = w.node.ReadVolume(ctx, w.volume, opts, func(ctx context.Context, dir string, pause func(func(context.Context) error) error) (err error) {
+			req.Dir, req.Pause = dir, pause
+			written, err = w.own.Backup(ctx, before, req)
+			return err
+		})
+	}
 	if err != nil {
 		return 0, err
 	}

@@ -15,6 +15,7 @@ type datedBackup struct {
 	// size is in bytes, measured in the same way for all backups of a list. If it is 0 for all, the
 	// shrink guard holds nothing.
 	size int64
+	dump bool // sizes of dumps and of files are not compared
 }
 
 // noneHeld is the index of the held backup if there is none.
@@ -84,15 +85,16 @@ const minShrink = 64 << 10
 // lastLarge returns the index of the backup that is more than twice as large as every later one, or
 // noneHeld. After several shrinks it returns the oldest such backup, which is the largest.
 func lastLarge(backups []datedBackup, dismissed int64) int {
-	held, largestLater := noneHeld, int64(0)
+	held, largest := noneHeld, map[bool]int64{} // of the later backups, by dump
 	for i, b := range slices.Backward(backups) {
 		if b.at.UnixNano() <= dismissed {
 			break
 		}
-		if i < len(backups)-1 && b.size-largestLater > max(largestLater, minShrink) {
+		later, hasLater := largest[b.dump]
+		if hasLater && b.size-later > max(later, minShrink) {
 			held = i
 		}
-		largestLater = max(largestLater, b.size)
+		largest[b.dump] = max(later, b.size)
 	}
 	return held
 }

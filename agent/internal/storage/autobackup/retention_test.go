@@ -102,12 +102,23 @@ func TestShrinkGuardHoldsOneLargeBackup(t *testing.T) {
 	} {
 		var backups []datedBackup
 		for i, size := range c.sizes {
-			backups = append(backups, datedBackup{start.AddDate(0, 0, i), size << 10})
+			backups = append(backups, datedBackup{start.AddDate(0, 0, i), size << 10, false})
 		}
 		policy := cluster.BackupPolicy{Keep: 2, KeepFor: 30 * time.Hour}
 		expired, held := applyRetention(backups, policy, backups[len(backups)-1].at, start.AddDate(0, 0, c.dismissed-1).UnixNano())
 		if held != c.held || !slices.Equal(expired, c.expired) {
 			t.Errorf("%s: held %d, expired %v; want %d, %v", name, held, expired, c.held, c.expired)
 		}
+	}
+}
+
+func TestShrinkGuardComparesDumpsOnlyWithDumps(t *testing.T) {
+	at := func(day int) time.Time { return time.Date(2026, 3, day, 12, 0, 0, 0, time.UTC) }
+	backups := []datedBackup{{at(1), 100 << 20, false}, {at(2), 10 << 20, true}, {at(3), 11 << 20, true}, {at(4), 1 << 20, true}}
+	if got := lastLarge(backups[:3], 0); got != noneHeld {
+		t.Errorf("backup %d is held after a change to dumps", got)
+	}
+	if got := lastLarge(backups, 0); got != 2 {
+		t.Errorf("backup %d is held after the dump has shrunk, want 2", got)
 	}
 }

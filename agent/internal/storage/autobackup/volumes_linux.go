@@ -56,6 +56,8 @@ const (
 type volumeSource interface {
 	Volumes() []cluster.Volume
 	ClusterID() cluster.ID
+	HasDump(v cluster.Volume) bool
+	DumpVolume(ctx context.Context, v cluster.Volume, store func(dir string) error) error
 	ArchiveVolume(ctx context.Context, v cluster.Volume, to io.Writer, opts work.BackupOptions) error
 	ReadVolume(ctx context.Context, v cluster.Volume, opts work.BackupOptions, read work.VolumeReader) error
 }
@@ -366,7 +368,8 @@ func (run *backupRun) save(ctx context.Context, v cluster.Volume, now time.Time)
 			return nil, run.postpone(ctx, v, backups, now)
 		}
 	}
-	written := archive.Backup{Name: run.plan.backupName(v, now), At: now}
+	run.plan.volumePlan = run.plan.forBackup(run.node, v)
+	written := archive.Backup{Name: run.plan.backupName(v, now), At: now, Dump: run.plan.dump}
 	var result backupResult
 	_, err = run.requests.withGroup(v, run.plan.volumePlan, now, true, func(ticket *work.PauseTicket) (err error) {
 		result, err = run.plan.write(ctx, run.destination, now, ticket, func(int64) {})
@@ -460,7 +463,7 @@ func (run *backupRun) removeExpired(ctx context.Context, v cluster.Volume, older
 	trusted := append(slices.DeleteFunc(slices.Clone(older), isSuspect), verified)
 	dated := make([]datedBackup, len(trusted))
 	for i, b := range trusted {
-		dated[i] = datedBackup{b.At, b.Size}
+		dated[i] = datedBackup{b.At, b.Size, b.Dump}
 	}
 	expired, shrink := run.retain(ctx, v, dated, func(i int) string { return run.destination.Location(trusted[i].Name) })
 	if len(expired) == 0 {

@@ -29,6 +29,12 @@ type plainVolumes struct{}
 
 func (plainVolumes) ClusterID() cluster.ID { return cluster.ID{1} }
 
+func (plainVolumes) HasDump(cluster.Volume) bool { return false }
+
+func (plainVolumes) DumpVolume(context.Context, cluster.Volume, func(string) error) error {
+	return errors.ErrUnsupported
+}
+
 func (plainVolumes) VolumesUsedWith(cluster.Volume) []cluster.Volume { return nil }
 
 func (plainVolumes) ReadVolume(ctx context.Context, v cluster.Volume, _ work.BackupOptions, read work.VolumeReader) error {

@@ -21,15 +21,15 @@ type backupWriter interface {
 	Verify(ctx context.Context, name string) (volume.Sum, error)
 	Location(name string) string
 	Close()
-	// write stores a backup with the name of volumePlan.backupName, and returns the size of its content.
-	write(ctx context.Context, at time.Time, opts work.BackupOptions, progress func(int64)) (bytes int64, err error)
+	// write stores a backup with the name of the plan's backupName, and returns the size of its content.
+	write(ctx context.Context, p volumePlan, at time.Time, opts work.BackupOptions, progress func(int64)) (bytes int64, err error)
 	// expire deletes listed backups, and what failed ones have left.
 	expire(ctx context.Context, backups []archive.Backup) error
 }
 
 // writer opens the plan's destination. It makes no requests.
 func (p volumePlan) writer(v cluster.Volume, node volumeSource, r *Restic) (_ backupWriter, err error) {
-	w := archiveWriter{plan: p, volume: v, node: node}
+	w := archiveWriter{volume: v, node: node}
 	switch {
 	case p.err != "":
 		err = cluster.Errorf(cluster.CodeRejected, "%s", p.err)
@@ -57,24 +57,35 @@ func (p volumePlan) write(ctx context.Context, to backupWriter, at time.Time, ti
 	if len(p.policy.Exclude.List()) > 0 {
 		opts.Exclude = p.policy.Exclude.Matches
 	}
-	bytes, err := to.write(ctx, at, opts, progress)
+	if p.dump {
+		ticket.Leave()
+	}
+	bytes, err := to.write(ctx, p, at, opts, progress)
 	return backupResult{bytes, time.Duration(paused.Load())}, err
 }
 
 // archiveWriter implements backupWriter.
 type archiveWriter struct {
 	*archive.Archive
-	plan   volumePlan
 	volume cluster.Volume
 	node   volumeSource
 }
 
-func (w archiveWriter) write(ctx context.Context, at time.Time, opts work.BackupOptions, progress func(int64)) (int64, error) {
-	if err := markReplacement(ctx, w.Archive, w.volume, w.plan.predecessors); err != nil {
+func (w archiveWriter) write(ctx context.Context, p volumePlan, at time.Time, opts work.BackupOptions, progress func(int64)) (int64, error) {
+	if err := markReplacement(ctx, w.Archive, w.volume, p.predecessors); err != nil {
 		return 0, err
 	}
-	sum, err := w.SaveEncrypted(ctx, w.plan.backupName(w.volume, at), w.plan.destination.Recipients, func(to io.Writer) error {
-		return w.node.ArchiveVolume(ctx, w.volume, io.MultiWriter(to, &byteCounter{report: progress}), opts)
+	sum, err := w.SaveEncrypted(ctx, p.backupName(w.volume, at), p.destination.Recipients, func(to io.Writer) error {
+		to = io.MultiWriter(to, &byteCounter{report: progress})
+		if !p.dump {
+			return w.node.ArchiveVolume(ctx, w.volume, to, opts)
+		}
+		return w.node.DumpVolume(ctx, w.volume, func(dir string) error {
+			tree := volume.Tree{Dir: dir, Info: volume.InfoOf(w.volume, w.node.ClusterID())}
+			tree.Info.Dump = true
+			_, err := tree.Write(ctx, to)
+			return err
+		})
 	})
 	return sum.Bytes, err
 }

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -52,18 +53,48 @@ type backupWriter struct {
 
 // Backup backs up a directory, and creates the repository if necessary. l is the repository's current
 // listing. Only one backup of a volume can run at a time.
-func (r *Repository) Backup(ctx context.Context, l Listing, req BackupRequest) (s Snapshot, err error) {
+func (r *Repository) Backup(ctx context.Context, l Listing, req BackupRequest) (Snapshot, error) {
+	return r.write(ctx, l, req, func(w *backupWriter) (s Snapshot, err error) {
+		if w.mirror, err = treecopy.OpenStubMirror(req.Dir, w.dir); err != nil {
+			return s, err
+		}
+		defer w.mirror.Close() // if it fails, the next backup frees the space
+		if !slices.ContainsFunc(l.Snapshots, func(s Snapshot) bool { return s.ID == w.mirror.Base() }) {
+			if err := w.mirror.Reset(); err != nil {
+				return s, err
+			}
+		}
+		if err := w.copyVolume(ctx); err != nil {
+			return s, err
+		}
+		return w.upload(ctx, tagComplete, w.At)
+	})
+}
+
+// BackUpDump is like Backup for a directory named [treecopy.StubTreeName] with one file, which nothing
+// changes. It uses neither Exclude nor Pause.
+func (r *Repository) BackUpDump(ctx context.Context, l Listing, req BackupRequest) (Snapshot, error) {
+	return r.write(ctx, l, req, func(w *backupWriter) (Snapshot, error) {
+		s := Snapshot{Time: w.At, Tags: append(snapshotTags(tagComplete, w.Cluster, treecopy.FileCount{Copied: 1}), tagDump)}
+		_, err := w.store(ctx, &s, filepath.Dir(req.Dir), "")
+		return s, err
+	})
+}
+
+func (r *Repository) write(ctx context.Context, l Listing, req BackupRequest, run func(*backupWriter) (Snapshot, error)) (s Snapshot, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("write backup to %s: %w", r.Location(), err)
 		}
 	}()
+	req.At = req.At.Truncate(time.Second)
 	w := &backupWriter{BackupRequest: req, repository: r, dir: r.Dir.volume(r.Volume)}
 	lock, err := lockDir(w.dir)
 	if err != nil {
 		return s, err
 	}
 	defer lock.Close()
+	defer trimCache(w.dir) // if it fails, the next backup tries again
 	if !l.Exists {
 		if err := r.register(ctx); err != nil {
 			return s, err
@@ -72,19 +103,7 @@ func (r *Repository) Backup(ctx context.Context, l Listing, req BackupRequest) (
 			return s, err
 		}
 	}
-	if w.mirror, err = treecopy.OpenStubMirror(req.Dir, w.dir); err != nil {
-		return s, err
-	}
-	defer func() { _, _ = w.mirror.Close(), trimCache(w.dir) }() // the next backup tries again
-	if !slices.ContainsFunc(l.Snapshots, func(s Snapshot) bool { return s.ID == w.mirror.Base() }) {
-		if err := w.mirror.Reset(); err != nil {
-			return s, err
-		}
-	}
-	if err := w.copyVolume(ctx); err != nil {
-		return s, err
-	}
-	return w.upload(ctx, tagComplete, req.At.Truncate(time.Second))
+	return run(w)
 }
 
 // lockDir creates and locks a directory. A canceled backup can still be blocked on a dead share.
@@ -149,34 +168,40 @@ func (w *backupWriter) upload(ctx context.Context, kind string, at time.Time) (s
 		return s, errors.Join(err, w.mirror.Reset())
 	}
 	s.Time, s.Tags = at, snapshotTags(kind, w.Cluster, count)
-	unreadable, err := w.runBackup(ctx, &s)
-	if err == nil {
-		err = s.checkCounts()
-		unreadable = err != nil
-	}
-	if err == nil {
+	unreadable, err := w.store(ctx, &s, w.dir, w.mirror.Base())
+	switch {
+	case err == nil:
 		return s, w.mirror.Commit(s.ID)
-	}
-	if s.ID != "" && !w.repository.Destination.AppendOnly {
-		err = errors.Join(err, w.repository.forget(ctx, []string{s.ID}))
-	}
-	if unreadable {
-		err = fmt.Errorf("%w: the next backup reads all files; if it fails too, run restic check", errors.Join(err, w.mirror.Reset()))
+	case unreadable:
+		return s, fmt.Errorf("%w: the next backup reads all files; if it fails too, run restic check", errors.Join(err, w.mirror.Reset()))
 	}
 	return s, err
 }
 
+// store makes the snapshot s of the tree in dir, and deletes it again if it is not good. parent can be "".
+func (w *backupWriter) store(ctx context.Context, s *Snapshot, dir, parent string) (unreadable bool, err error) {
+	unreadable, err = w.runBackup(ctx, s, dir, parent)
+	if err == nil {
+		err = s.checkCounts()
+		unreadable = err != nil
+	}
+	if err != nil && s.ID != "" && !w.repository.Destination.AppendOnly {
+		err = errors.Join(err, w.repository.forget(ctx, []string{s.ID}))
+	}
+	return unreadable, err
+}
+
 // runBackup sets the ID and summary of s if restic stores it. It interrupts restic at the first file that
 // it cannot process, so that it stores none.
-func (w *backupWriter) runBackup(ctx context.Context, s *Snapshot) (unreadable bool, err error) {
+func (w *backupWriter) runBackup(ctx context.Context, s *Snapshot, dir, parent string) (unreadable bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	args := []string{"backup", "--json", "--no-scan", "--ignore-ctime", "--time", s.Time.UTC().Format(time.DateTime),
 		"--tag", strings.Join(s.Tags, ","), "--force", treecopy.StubTreeName}
-	if base := w.mirror.Base(); base != "" {
-		args[len(args)-2] = "--parent=" + base
+	if parent != "" {
+		args[len(args)-2] = "--parent=" + parent
 	}
-	err = w.repository.runLocked(ctx, invocation{args: args, dir: w.dir,
+	err = w.repository.runLocked(ctx, invocation{args: args, dir: dir,
 		onFileError: func() { unreadable = true; cancel(errors.New("the backup was stopped")) },
 		stdout: &lineWriter{each: func(line []byte) {
 			var event struct {

@@ -36,6 +36,7 @@ type Summary struct {
 const (
 	tagComplete = "complete"
 	tagPartial  = "partial"
+	tagDump     = "dump"
 	tagCluster  = "cluster="
 	tagFiles    = "files=" // see describeCounts
 )
@@ -79,6 +80,9 @@ func (s Snapshot) checkCounts() error {
 func (s Snapshot) IsBackup() bool {
 	return slices.Contains(s.Tags, tagComplete) && s.checkCounts() == nil
 }
+
+// IsDump reports whether the snapshot has the output of a dump command instead of the volume's files.
+func (s Snapshot) IsDump() bool { return slices.Contains(s.Tags, tagDump) }
 
 // isLeftover reports whether the snapshot is a batch, or is from a failed backup. Snapshots that users
 // have made are neither backups nor leftovers.

@@ -53,7 +53,7 @@ func (d WorkDir) RemoveCaches(unused func(cluster.ID) bool) (err error) {
 
 // cacheDir returns the volume's cache if the node has one, and otherwise a place in temp.
 func (r *Repository) cacheDir(temp string) string {
-	if _, err := os.Stat(r.Dir.volume(r.Volume)); err == nil {
+	if _, err := os.Stat(r.Dir.volume(r.Volume)); err == nil && !r.Volume.IsZero() {
 		temp = r.Dir.volume(r.Volume)
 	}
 	return filepath.Join(temp, cacheDirName)

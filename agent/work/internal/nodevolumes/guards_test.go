@@ -56,7 +56,7 @@ func (n *guardedNode) intact() bool {
 
 func (n *guardedNode) useVolume() {
 	a := allocWith(1, "default", cluster.VolumeRequest{Source: "data"})
-	n.allocs = []Alloc{{Allocation: a, MountsVolumes: true}}
+	n.allocs = []Alloc{{Allocation: a, MountsVolumes: true, ActiveTasks: func() []Task { return nil }}}
 }
 
 func (*guardedNode) Self() *cluster.Node                                  { return &cluster.Node{ID: thisNode} }

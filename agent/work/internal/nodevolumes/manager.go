@@ -5,6 +5,7 @@ package nodevolumes
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"maps"
 	"slices"
@@ -50,6 +51,9 @@ type Task struct {
 	Starting bool
 	// RunAction runs one of the task's actions, with a timeout.
 	RunAction func(ctx context.Context, action string) error
+	// StreamAction runs an action without a timeout. stdin and stdout can be nil.
+	StreamAction func(ctx context.Context, action string, stdin io.ReadCloser, stdout io.Writer) error
+	Ready        bool // it runs, and its health checks pass
 }
 
 // Config configures a Manager.
@@ -84,6 +88,7 @@ type sharedState struct {
 	clusterID cluster.ID
 
 	failed     sync.Map // the IDs of the volumes that have failed since the agent started
+	loading    sync.Map // the IDs of the volumes that a dump is being restored into
 	migrations volumeMigrations
 	userFrozen sync.Map              // the IDs of the tasks that users have frozen
 	freezeMu   sync.Mutex            // held while tasks are frozen for a backup

@@ -3,11 +3,13 @@
 package nodevolumes
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -17,12 +19,38 @@ import (
 )
 
 // Restore restores a volume from the backup that open returns. It fails without calling open while
-// the volume is in use. Without replace, the volume must be empty.
+// the volume is in use, unless a task can load a dump. Without replace, the volume must be empty.
 func (m *Manager) Restore(ctx context.Context, v cluster.Volume, replace bool, open func() (io.Reader, error)) (sum volume.Sum, err error) {
-	err = m.using(ctx, v.ID, cluster.ClaimMaintenance, func(ctx context.Context, own *Manager) (err error) {
-		sum, err = own.restore(ctx, v, replace, open)
-		return err
+	var from *bufio.Reader
+	var info volume.Info
+	openFiles := sync.OnceValues(func() (io.Reader, error) {
+		stream, err := open()
+		if err != nil {
+			return nil, err
+		}
+		from = bufio.NewReader(stream)
+		start, err := from.Peek(volume.InfoSize)
+		info = volume.ParseInfo(start)
+		switch {
+		case info.Dump:
+			return nil, errDump
+		case err != nil && err != io.EOF:
+			return nil, fmt.Errorf("restore volume %q: the volume is unchanged: %w", v.Name, err)
+		}
+		return from, nil
 	})
+	if _, found := m.taskWithAction(v, loadAction); found {
+		_, err = openFiles()
+	}
+	if err == nil {
+		err = m.using(ctx, v.ID, cluster.ClaimMaintenance, func(ctx context.Context, own *Manager) (err error) {
+			sum, err = own.restore(ctx, v, replace, openFiles)
+			return err
+		})
+	}
+	if errors.Is(err, errDump) {
+		return m.restoreDump(ctx, v, replace, from, info)
+	}
 	return sum, err
 }
 

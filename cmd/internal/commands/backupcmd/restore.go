@@ -24,6 +24,7 @@ func backupRestore(app *cli.App) *cli.Command {
 		Name: "restore", Short: "restore a volume, a project or one file", Args: "VOLUME|PROJECT [BACKUP]", MinArgs: 1, MaxArgs: 2,
 		Long: "Restores the newest backup, or the one that BACKUP or -at selects. A volume that does not exist is\n" +
 			"created. An existing one must not be in use, and must be empty unless you specify -replace.\n\n" +
+			"A dump is loaded into the running task instead, with its action backup-load.\n\n" +
 			"With -path, only that file or directory is copied into the volume. Tasks may keep running, and\n" +
 			"other files stay. With -output, the files go to this host instead.\n\n" +
 			"Reading a backup, or restoring it into another volume, needs read-fs in its namespace. For a volume\n" +
@@ -130,6 +131,8 @@ func planRestores(c *cli.Context, client *api.Client, selected selection) (steps
 		}
 		if step.target, err = step.findTarget(c, client); err == nil && step.target != nil {
 			err = step.checkTarget(c, client, selected.project != "")
+		} else if err == nil && step.loadsDump() {
+			err = errNoLoader
 		}
 		if err != nil {
 			return nil, fmt.Errorf("restore volume %q: nothing was changed: %w", cli.TruncateInput(step.name), err)
@@ -175,6 +178,11 @@ func (s restoreStep) findTarget(c *cli.Context, client *api.Client) (*api.Volume
 	return view, err
 }
 
+func (s restoreStep) loadsDump() bool { return s.backup.Dump && s.path == "" }
+
+var errNoLoader = errors.New("its backup is a dump, which the running task loads: start the job or project, " +
+	"and then restore this volume with -replace")
+
 // checkTarget refuses what the node would refuse only after other volumes have been restored, and keeps a
 // path from being overwritten by accident.
 func (s restoreStep) checkTarget(c *cli.Context, client *api.Client, inProject bool) error {
@@ -191,7 +199,11 @@ func (s restoreStep) checkTarget(c *cli.Context, client *api.Client, inProject b
 			return fmt.Errorf("%q exists in it: add -replace to overwrite it, or -output DIR to get a local copy", s.path)
 		}
 		return err
-	case s.path == "" && user >= 0:
+	case s.loadsDump() && user < 0:
+		return errNoLoader
+	case s.loadsDump() && !replace:
+		return errors.New("its backup is a dump, which is loaded into the running task: add -replace")
+	case s.path == "" && user >= 0 && !s.loadsDump():
 		return fmt.Errorf("job %q uses it: stop the job first, or restore one -path", v.Allocations[user].JobID)
 	case inProject && !replace:
 		return errors.New("it exists: add -replace to overwrite the project's volumes, or -to for another project")

@@ -98,6 +98,7 @@ type backupSource struct {
 	node     cluster.ID
 	request  api.ArchiveRequest
 	previous string // the name of the next older backup in that location, or ""
+	dump     bool
 }
 
 // sourcesIn returns the listed ways to read a backup, best first. It fails if there is none.
@@ -111,7 +112,7 @@ func sourcesIn(listings []*listing, req api.BackupReadRequest) (sources []backup
 			}
 			continue
 		}
-		source := backupSource{node: l.reader.Node, request: l.request}
+		source := backupSource{node: l.reader.Node, request: l.request, dump: l.found[i].Dump}
 		source.request.Backup, source.request.Path, source.request.Identity = req.Backup, req.Path, req.Identity
 		if i+1 < len(l.found) {
 			source.previous = l.found[i+1].Name

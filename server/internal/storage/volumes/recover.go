@@ -184,8 +184,15 @@ func (m *Manager) runRecovery(req RecoverRequest, r *recovery) error {
 	if err == nil {
 		defer from.Close()
 		var warning string
-		warning, err = req.Client.Fill(ctx, target, &progressReader{from: from, progress: progress}, req.Replace)
+		warning, err = req.Client.Fill(ctx, target, &progressReader{from: from, progress: progress, done: func() {
+			if sources[0].dump { // loading it shows no progress
+				stall.Stop()
+			}
+		}}, req.Replace)
 		r.update(func(op *api.VolumeOperation) { op.Warning = warning })
+	}
+	if err != nil && sources[0].dump {
+		return fmt.Errorf("load %s: %w", req.Backup, cmp.Or(context.Cause(ctx), err))
 	}
 	if err != nil && req.Lost {
 		return fmt.Errorf("%w; no task can open the volume until you run the restore again", cmp.Or(context.Cause(ctx), err))
@@ -257,12 +264,16 @@ type progressReader struct {
 	from     io.Reader
 	total    int64
 	progress func(int64)
+	done     func() // is called at the end of the data
 }
 
 func (r *progressReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
 	r.total += int64(n)
-	if r.progress(r.total); err != nil && err != io.EOF { // the node cannot send its reason in this stream
+	r.progress(r.total)
+	if err == io.EOF {
+		r.done()
+	} else if err != nil { // the node cannot send its reason in this stream
 		err = fmt.Errorf("%w: if the backup is damaged, `cluster backup files` reports that", err)
 	}
 	return n, err
