@@ -108,7 +108,7 @@ func (b *Bucket) Close() { b.transport.CloseIdleConnections() }
 
 // Names returns the names of the objects that start with prefix, in order.
 func (b *Bucket) Names(ctx context.Context, prefix string) (all []string, err error) {
-	objects, err := b.Objects(ctx, prefix)
+	objects, err := b.list(ctx, prefix, "")
 	for _, object := range objects {
 		all = append(all, object.Name)
 	}
@@ -121,12 +121,17 @@ type Object struct {
 	Size int64 // bytes
 }
 
-// Objects is like Names, and also returns the sizes.
-func (b *Bucket) Objects(ctx context.Context, prefix string) (all []Object, err error) {
+// Objects is like Names, and also returns the sizes. The store leaves out the names with a slash after the
+// prefix, such as the many files of restic repositories.
+func (b *Bucket) Objects(ctx context.Context, prefix string) ([]Object, error) {
+	return b.list(ctx, prefix, "/")
+}
+
+func (b *Bucket) list(ctx context.Context, prefix, delimiter string) (all []Object, err error) {
 	for listing := (Listing{Prefix: prefix}); !listing.Done(); {
 		var page minio.ListBucketV2Result
 		err := b.call(ctx, func(_ *attempt, client *minio.Core) (err error) {
-			page, err = client.ListObjectsV2(placeholder, prefix, "", listing.token, "", 0)
+			page, err = client.ListObjectsV2(placeholder, prefix, "", listing.token, delimiter, 0)
 			return err
 		})
 		if err == nil {

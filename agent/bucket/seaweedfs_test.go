@@ -142,6 +142,9 @@ func TestSeaweedFS(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	if top, err := b.Objects(t.Context(), ""); err != nil || slices.ContainsFunc(top, func(o bucket.Object) bool { return strings.Contains(o.Name, "/") }) {
+		t.Errorf("the top directory has %d objects, %v; want none from below it", len(top), err)
+	}
 	if got, err := b.Names(t.Context(), "many/"); err != nil || !slices.Equal(got, want) {
 		t.Errorf("listed %d of %d names, first %q: %v", len(got), len(want), got[:min(len(got), 6)], err)
 	}

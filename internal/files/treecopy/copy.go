@@ -229,6 +229,9 @@ func (p *mirrorPass) copyDir(f *Entry, now Stamp) error {
 	}
 	h := f.TarHeader()
 	p.next[f.Path], p.stamps[f.Path], p.dirs[f.Path] = now, staleDir, h
+	if p.stubs != nil {
+		p.stubs.copied[f.Path] = true
+	}
 	if !exists {
 		return p.destination.Mkdir(h)
 	}
@@ -245,8 +248,15 @@ func (p *mirrorPass) removeOld(name string) error {
 	if err := p.openParent(name); err != nil {
 		return err
 	}
-	delete(p.next, name)
-	delete(p.stamps, name)
+	forget := func(name string, _ fs.FileInfo, _ error) error {
+		delete(p.next, name)
+		delete(p.stamps, name)
+		return nil
+	}
+	if p.stamps[name].IsDir {
+		_ = walkBelow(p.destination.root, name, forget) // forget returns no error
+	}
+	_ = forget(name, nil, nil)
 	return fstree.RemoveAllIn(p.destination.root, name)
 }
 

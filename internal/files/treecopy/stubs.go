@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -45,10 +46,10 @@ type fileIdentity struct {
 	version fileVersion
 }
 
-func identityOf(info fs.FileInfo) (_ fileIdentity, multiLink bool) {
+func identityOf(info fs.FileInfo) fileIdentity {
 	var e Entry
 	e.SetStat(info)
-	return fileIdentity{e.ID.number, e.version}, e.Links > 1
+	return fileIdentity{e.ID.number, e.version}
 }
 
 // OpenStubMirror opens or creates the mirror of from in the directory dir. The caller must close it.
@@ -94,10 +95,16 @@ func (s *StubMirror) load() (err error) {
 		return err
 	}
 	s.stamps, s.copied = make(map[string]Stamp, len(stamps)), map[string]bool{}
-	return s.walkCopy(func(root *os.Root, name string, info fs.FileInfo) error {
-		now, _ := identityOf(info)
+	root, err := os.OpenRoot(s.to)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return walkInfo(root, func(name string, info fs.FileInfo, err error) error {
 		switch stamp, known := stamps[name]; {
-		case known && now == s.committed[name]:
+		case err != nil:
+			return err
+		case known && identityOf(info) == s.committed[name]:
 			s.stamps[name] = stamp
 		case info.IsDir():
 			s.stamps[name] = staleDir
@@ -109,66 +116,49 @@ func (s *StubMirror) load() (err error) {
 	})
 }
 
-func (s *StubMirror) walkCopy(visit func(root *os.Root, name string, info fs.FileInfo) error) error {
+// FileCount describes the regular files of a [StubMirror]. Each name of a file counts.
+type FileCount struct{ Copied, Stubs int }
+
+// Count counts the files that a backup must read and skip.
+func (s *StubMirror) Count() (n FileCount) {
+	for name, stamp := range s.stamps {
+		switch {
+		case stamp.IsDir || !stamp.version.mode.IsRegular():
+		case s.copied[name]:
+			n.Copied++
+		default:
+			n.Stubs++
+		}
+	}
+	return n
+}
+
+// Commit records that the backup named base has all files, and turns them into stubs.
+func (s *StubMirror) Commit(base string) error {
 	root, err := os.OpenRoot(s.to)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	return walkInfo(root, func(name string, info fs.FileInfo, err error) error {
-		if err != nil {
-			return err
+	maps.DeleteFunc(s.committed, func(name string, _ fileIdentity) bool { return s.stamps[name] == Stamp{} })
+	emptied := map[uint64]bool{}
+	for name := range s.copied {
+		info, err := root.Lstat(name)
+		if errors.Is(err, fs.ErrNotExist) || s.stamps[name] == (Stamp{}) { // it was skipped, or removed again
+			continue
 		}
-		return visit(root, name, info)
-	})
-}
-
-// FileCount describes the regular files of a [StubMirror]. Each name of a file counts.
-type FileCount struct {
-	Copied, Stubs int
-	Bytes         int64 // the size of all of them
-}
-
-// Count counts the files that a backup must read and skip.
-func (s *StubMirror) Count() (n FileCount, err error) {
-	err = s.walkCopy(func(_ *os.Root, name string, info fs.FileInfo) error {
-		switch now, _ := identityOf(info); {
-		case !info.Mode().IsRegular():
-			return nil
-		case s.copied[name]:
-			n.Copied++
-		case now.inode == s.committed[name].inode:
-			n.Stubs++
-		default:
-			return fmt.Errorf("another process has changed %.200q in %s", name, s.to)
-		}
-		n.Bytes += info.Size()
-		return nil
-	})
-	return n, err
-}
-
-// Commit records that the backup named base has all files, and turns them into stubs.
-func (s *StubMirror) Commit(base string) error {
-	committed, emptied := make(map[string]fileIdentity, len(s.stamps)), map[uint64]bool{}
-	err := s.walkCopy(func(root *os.Root, name string, info fs.FileInfo) (err error) {
-		now, multiLink := identityOf(info)
-		full := s.copied[name] && info.Mode().IsRegular() && info.Size() > 0 && !emptied[now.inode]
-		if full {
-			emptied[now.inode], err = true, makeStub(root, name)
-		}
-		if err == nil && (full || multiLink) {
-			if info, err = root.Lstat(name); err == nil {
-				now, _ = identityOf(info)
+		if err == nil && info.Mode().IsRegular() && info.Size() > 0 && !emptied[identityOf(info).inode] {
+			emptied[identityOf(info).inode] = true
+			if err = makeStub(root, name); err == nil {
+				info, err = root.Lstat(name)
 			}
 		}
-		committed[name] = now
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("free the copies in %s: %w", s.to, err)
+		if err != nil {
+			return fmt.Errorf("free the copies in %s: %w", s.to, err)
+		}
+		s.committed[name] = identityOf(info)
 	}
-	s.base, s.committed, s.copied = base, committed, map[string]bool{}
+	s.base, s.copied = base, map[string]bool{}
 	return s.writeIndex()
 }
 
@@ -207,10 +197,17 @@ func (p *mirrorPass) prepare(f *Entry, content *os.File) error {
 			return err
 		}
 		return s.reserve(f, content)
-	case s.copied[earlier[0]]:
-		return nil
 	}
-	delete(p.names, f.ID) // a link to a stub would be backed up as zeros
+	target, err := p.destination.root.Open(earlier[0]) // while it is open, a new copy gets another inode
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	info, err := target.Stat()
+	if err != nil || s.copied[earlier[0]] && identityOf(info).inode != s.committed[f.Path].inode {
+		return err
+	}
+	delete(p.names, f.ID) // a link to it would be backed up as zeros, or be skipped
 	for _, name := range earlier {
 		if err := p.copyFile(name); err != nil && (!errors.Is(err, fs.ErrNotExist) || errors.As(err, new(reserveError))) {
 			return err
@@ -261,7 +258,7 @@ func (s *StubMirror) create(to *Destination, f *Entry, fill func(*os.File) error
 		if err != nil {
 			return err
 		}
-		if now, _ := identityOf(info); known && now.inode == previous.inode {
+		if known && identityOf(info).inode == previous.inode {
 			return errSameInode
 		}
 		return fill(into)

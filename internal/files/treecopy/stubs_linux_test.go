@@ -40,7 +40,7 @@ func backUp(t *testing.T, dir string, parent modelBackup) (b modelBackup, n File
 		}
 		file.Close()
 		f, old := storedFile{size: e.Size, mtime: e.ModTime.UnixNano(), inode: e.ID.number}, parent[name]
-		if n.Bytes += e.Size; e.version.mode.IsRegular() {
+		if e.version.mode.IsRegular() {
 			if old.size == f.size && old.mtime == f.mtime && old.inode == f.inode {
 				f.content, n.Stubs = old.content, n.Stubs+1
 			} else {
@@ -123,7 +123,7 @@ func changeRandomly(r *rand.Rand, top string) {
 
 func TestStubMirrorGivesExactBackups(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(4) {
+	for _, seed := range []uint64{0, 1, 2, 12} {
 		r, from, dir, probe := rand.New(rand.NewPCG(seed, 0)), t.TempDir(), t.TempDir(), t.TempDir()+"/probe"
 		backups, skipped := map[string]modelBackup{}, 0
 		change := func() {
@@ -138,9 +138,9 @@ func TestStubMirrorGivesExactBackups(t *testing.T) {
 			check(t, err)
 			s.reflinks = new(false)
 			upload := func() modelBackup {
-				want, err := s.Count()
+				want := s.Count()
 				b, got := backUp(t, s.to, backups[s.Base()])
-				if check(t, err); got != want {
+				if got != want {
 					t.Fatalf("seed %d, round %d: the backup has processed %+v, want %+v", seed, round, got, want)
 				}
 				id := fmt.Sprint(len(backups))
@@ -196,12 +196,12 @@ func TestStubMirrorDropsWhatDiffersFromItsIndex(t *testing.T) {
 		damage func(dir string) error
 		want   FileCount
 	}{
-		"nothing":         {func(string) error { return nil }, FileCount{0, 2, 2}},
-		"stub is missing": {func(dir string) error { return os.Remove(dir + "/data/sub/a") }, FileCount{1, 1, 2}},
-		"stub is changed": {func(dir string) error { return os.Chmod(dir+"/data/sub/a", 0o700) }, FileCount{1, 1, 2}},
-		"unknown file":    {func(dir string) error { return os.WriteFile(dir+"/data/sub/c", nil, 0o600) }, FileCount{0, 2, 2}},
-		"index is cut":    {func(dir string) error { return os.Truncate(dir+"/index", 400) }, FileCount{2, 0, 2}},
-		"tree is missing": {func(dir string) error { return os.RemoveAll(dir + "/data") }, FileCount{2, 0, 2}},
+		"nothing":         {func(string) error { return nil }, FileCount{0, 2}},
+		"stub is missing": {func(dir string) error { return os.Remove(dir + "/data/sub/a") }, FileCount{1, 1}},
+		"stub is changed": {func(dir string) error { return os.Chmod(dir+"/data/sub/a", 0o700) }, FileCount{1, 1}},
+		"unknown file":    {func(dir string) error { return os.WriteFile(dir+"/data/sub/c", nil, 0o600) }, FileCount{0, 2}},
+		"index is cut":    {func(dir string) error { return os.Truncate(dir+"/index", 400) }, FileCount{2, 0}},
+		"tree is missing": {func(dir string) error { return os.RemoveAll(dir + "/data") }, FileCount{2, 0}},
 	} {
 		from, dir := t.TempDir(), t.TempDir()
 		check(t, os.Mkdir(from+"/sub", 0o755), os.WriteFile(from+"/sub/a", []byte("a"), 0o600), os.WriteFile(from+"/b", []byte("b"), 0o400))
@@ -211,12 +211,25 @@ func TestStubMirrorDropsWhatDiffersFromItsIndex(t *testing.T) {
 		check(t, s.Commit("first"), c.damage(dir))
 		s, err = OpenStubMirror(from, dir)
 		check(t, err, s.Update(t.Context()))
-		if got, err := s.Count(); err != nil || got != c.want {
-			t.Errorf("%s: count = %+v, %v, want %+v", name, got, err, c.want)
+		if got := s.Count(); got != c.want {
+			t.Errorf("%s: count = %+v, want %+v", name, got, c.want)
 		}
 		if check(t, s.Close()); usedBytes(t, s.to) > 0 {
 			t.Errorf("%s: Close has left copies", name)
 		}
+	}
+}
+
+func TestLinkToAStubIsCopied(t *testing.T) {
+	from := t.TempDir()
+	check(t, os.Mkdir(from+"/downloads", 0o755), os.WriteFile(from+"/a", []byte("a"), 0o600), os.Link(from+"/a", from+"/downloads/b"))
+	s, err := OpenStubMirror(from, t.TempDir())
+	check(t, err, s.Update(t.Context()))
+	first, _ := backUp(t, s.to, nil)
+	settle(s)
+	check(t, s.Commit("first"), os.Rename(from+"/downloads", from+"/library"), s.Update(t.Context())) // the file's ctime stays
+	if second, _ := backUp(t, s.to, first); second["library/b"].content != "a" || second["library/b"].inode != second["a"].inode {
+		t.Errorf("the backup is %v", second)
 	}
 }
 

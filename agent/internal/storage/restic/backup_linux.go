@@ -163,11 +163,7 @@ func freeBytes(dir string) int64 {
 // upload stores the mirror as a snapshot, and frees its copies. If the mirror does not fit the
 // repository, it is emptied.
 func (w *backupWriter) upload(ctx context.Context, kind string, at time.Time) (s Snapshot, err error) {
-	count, err := w.mirror.Count()
-	if err != nil {
-		return s, errors.Join(err, w.mirror.Reset())
-	}
-	s.Time, s.Tags = at, snapshotTags(kind, w.Cluster, count)
+	s.Time, s.Tags = at, snapshotTags(kind, w.Cluster, w.mirror.Count())
 	unreadable, err := w.store(ctx, &s, w.dir, w.mirror.Base())
 	switch {
 	case err == nil:
