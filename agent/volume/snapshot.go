@@ -76,6 +76,9 @@ func (c *Copy) Close() error { return fstree.RemoveAll(c.dir) }
 // mix old and new data. Another Update after the writes have stopped corrects that.
 func (c *Copy) Update(ctx context.Context) error { return c.mirror.Update(ctx) }
 
+// Precopy reduces the work of a later Update.
+func (c *Copy) Precopy(ctx context.Context) error { return c.mirror.Precopy(ctx) }
+
 // Skipped returns the device files that the snapshot lacks, because this process may not create
 // them.
 func (c *Copy) Skipped() []string { return c.mirror.Skipped() }

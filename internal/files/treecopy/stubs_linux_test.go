@@ -233,6 +233,18 @@ func TestLinkToAStubIsCopied(t *testing.T) {
 	}
 }
 
+func TestBatchDoesNotCountTheFilesOfAReplacedDirectory(t *testing.T) {
+	from := t.TempDir()
+	check(t, os.Mkdir(from+"/a", 0o755), os.WriteFile(from+"/a/b", []byte("b"), 0o600))
+	s, err := OpenStubMirror(from, t.TempDir())
+	check(t, err, s.Update(t.Context()), s.Commit("first"), os.RemoveAll(from+"/a"), os.WriteFile(from+"/a", []byte("a"), 0o600))
+	got := FileCount{Stubs: -1}
+	s.reflinks, s.Reserve = new(false), func(string, int64) error { got = s.Count(); return nil }
+	if check(t, s.Update(t.Context())); got != (FileCount{}) {
+		t.Errorf("count = %+v, want no files", got)
+	}
+}
+
 func TestStubMirrorFailsIfReserveDoes(t *testing.T) {
 	from := t.TempDir()
 	check(t, os.WriteFile(from+"/a", []byte("a"), 0o600))

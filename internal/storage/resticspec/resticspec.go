@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -30,6 +31,9 @@ func IsSupported(version string) bool {
 	_, err := fmt.Sscanf(version, "%d.%d", &major, &minor)
 	return err == nil && (major > 0 || minor >= 17)
 }
+
+// ListTimeout limits listing a volume's backups for a user. What restic has read by then stays in its cache.
+const ListTimeout = 45 * time.Second
 
 // BackupSuffix ends the names of snapshots in lists. No file has such a name.
 const BackupSuffix = ".restic"

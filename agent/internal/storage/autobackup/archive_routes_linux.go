@@ -46,7 +46,7 @@ func RegisterArchives(mux *http.ServeMux, block config.VolumeBackup, restic *Res
 		if !isRestic(req.Destination) {
 			return cluster.Errorf(cluster.CodeInvalid, "read request: it has no restic destination")
 		}
-		ctx, cancel := context.WithTimeout(ctx, listTimeout)
+		ctx, cancel := context.WithTimeout(ctx, listTimeoutOf(req.Destination))
 		defer cancel()
 		ids, err := restic.repository(*req.Destination, req.Volume, cluster.ID{}).FindVolumes(ctx, req.Volume.Namespace, req.Volume.Name)
 		if err != nil {
@@ -91,7 +91,7 @@ func testDestination(ctx context.Context, d *api.DestinationConfig, block config
 }
 
 func serveHistory(ctx context.Context, w http.ResponseWriter, at backupReader, req api.ArchiveRequest) error {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	ctx, cancel := context.WithTimeout(ctx, listTimeoutOf(req.Destination))
 	defer cancel()
 	history, err := at.history(ctx, req)
 	if err != nil {

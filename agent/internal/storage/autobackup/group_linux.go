@@ -19,7 +19,7 @@ func sameSchedule(a, b cluster.BackupPolicy) bool {
 }
 
 // withGroup calls write to back up v. Meanwhile it backs up the other volumes of v's allocations that have
-// the same schedule. The warning names those that have failed.
+// the same schedule. Dumps need no pause, and are made alone. The warning names those that have failed.
 //
 // A volume whose last backup has failed is backed up alone. Its retries would otherwise fill the others'
 // retention with new backups.
@@ -27,38 +27,43 @@ func (o *Operations) withGroup(v cluster.Volume, plan volumePlan, at time.Time, 
 	write func(*work.PauseTicket) error) (warning string, err error) {
 	var others []cluster.Volume
 	env, _ := o.environment() // nil while the agent stops
-	if env != nil && !o.isFailing(v.ID) {
+	if env != nil && !plan.dump && !o.isFailing(v.ID) {
 		others = env.node.VolumesUsedWith(v)
 	}
 	tickets, started := work.SharePause(len(others)+1), make([]*operation, len(others))
 	for i, other := range others {
 		own := planFor(env.schedule, env.assignments.cached(), other).forBackup(env.node, other)
-		if sameSchedule(plan.policy, own.policy) && !o.isFailing(other.ID) {
+		if sameSchedule(plan.policy, own.policy) && !own.dump && !o.isFailing(other.ID) {
 			// This fails if the volume is busy. Its own schedule covers it then.
 			started[i], _ = o.start(other, api.VolumeOperation{Backup: own.backupName(other, at), Started: at}, func(op *operation) (string, error) {
 				defer tickets[i].Leave()
 				if scheduled {
 					op.scheduled = at
 				}
-				return "", o.noteResult(other.ID, env.backUp(other, own, at, tickets[i], op))
+				err := env.backUp(other, own, at, tickets[i], op)
+				o.noteResult(other.ID, err, false)
+				return "", err
 			})
 		}
 		if started[i] == nil {
 			tickets[i].Leave()
 		}
 	}
-	err = o.noteResult(v.ID, write(tickets[len(others)]))
+	err = write(tickets[len(others)])
 	tickets[len(others)].Leave()
 	var failures []string
+	othersWritten := false
 	for i, op := range started {
 		if op == nil {
 			continue
 		}
 		<-op.done
+		othersWritten = othersWritten || op.err == nil
 		if op.err != nil {
 			failures = append(failures, fmt.Sprintf("volume %q of the same task group was not backed up: %v", others[i].Name, op.err))
 		}
 	}
+	o.noteResult(v.ID, err, othersWritten)
 	return strings.Join(failures, "; "), err
 }
 
@@ -68,14 +73,14 @@ func (o *Operations) isFailing(id cluster.ID) bool {
 	return o.failing[id]
 }
 
-// noteResult records and returns the result of a backup.
-func (o *Operations) noteResult(id cluster.ID, err error) error {
+// noteResult records the result of a backup. Waiting for a starting task is no failure if the whole group
+// has to wait.
+func (o *Operations) noteResult(id cluster.ID, err error, othersWritten bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if err == nil {
 		delete(o.failing, id)
-	} else if !errors.Is(err, work.ErrTaskStarting) {
+	} else if othersWritten || !errors.Is(err, work.ErrTaskStarting) {
 		o.failing[id] = true
 	}
-	return err
 }

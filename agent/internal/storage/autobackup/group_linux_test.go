@@ -24,7 +24,8 @@ type groupNode struct {
 	volumes []cluster.Volume
 
 	mu      sync.Mutex
-	broken  string   // the name of a volume whose backups fail
+	broken  string // the name of a volume whose backups fail
+	err     error
 	written []string // the volumes that were read, with "!" after a failure
 }
 
@@ -39,7 +40,7 @@ func (n *groupNode) ArchiveVolume(ctx context.Context, v cluster.Volume, to io.W
 	defer n.mu.Unlock()
 	if v.Name == n.broken {
 		n.written = append(n.written, v.Name+"!")
-		return errors.New("the disk fails")
+		return n.err
 	}
 	n.written = append(n.written, v.Name)
 	_, err := volume.Write(ctx, to, v.HostPath)
@@ -78,10 +79,13 @@ func TestVolumesWithTheSameScheduleAreBackedUpTogether(t *testing.T) {
 			t.Fatalf("the destination has %v, want two backups of data and of log, and one of photos", files)
 		}
 	}
-	node.broken = "log"
+	node.broken, node.err = "log", errors.New("the disk fails")
 	pollAfter(time.Hour, "data log! log!")
 	pollAfter(volumeRetryDelay, "log!")
 	node.broken = ""
 	pollAfter(volumeRetryDelay, "log")
 	pollAfter(40*time.Minute, "data log")
+	node.broken, node.err = "data", work.ErrTaskStarting // it is retried at each poll
+	pollAfter(time.Hour, "data! log")
+	pollAfter(volumePollInterval, "data!")
 }

@@ -39,6 +39,14 @@ func (r *Restic) Attributes(ctx context.Context) map[string]string {
 
 func isRestic(d *api.DestinationConfig) bool { return d != nil && d.Format == api.FormatRestic }
 
+// listTimeoutOf returns the limit of a listing for the leader. restic reads a file for each snapshot.
+func listTimeoutOf(d *api.DestinationConfig) time.Duration {
+	if isRestic(d) {
+		return resticspec.ListTimeout
+	}
+	return listTimeout
+}
+
 // resticTestTimeout limits the test of a destination, which derives a key several times.
 const resticTestTimeout = 25 * time.Second
 

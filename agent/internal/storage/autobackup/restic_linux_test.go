@@ -82,7 +82,7 @@ func TestResticBackupsFollowScheduleAndSurviveReplacement(t *testing.T) {
 	if got, _ := os.ReadFile(restored + "/clock"); string(got) != "13:00" {
 		t.Errorf("the restored file has %q", got)
 	}
-	if left, _ := os.ReadDir(string(r.dir) + "/tmp"); len(left) > 0 {
+	if left, _ := os.ReadDir(string(r.dir) + "/tmp"); len(left) != 1 || left[0].Name() != "cache" {
 		t.Errorf("the restore has left %v", left)
 	}
 	req.Cluster = cluster.ID{2}

@@ -3,6 +3,7 @@
 package autobackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -42,7 +43,7 @@ func (resticReader) Close() {}
 func (r resticReader) list(ctx context.Context, req api.ArchiveRequest) ([]storedSnapshot, error) {
 	v := req.Volume
 	lives := append(slices.Clone(v.History().Predecessors), cluster.VolumePredecessor{ID: v.ID, ReplaceTime: 1<<63 - 1})
-	found := make([][]storedSnapshot, len(lives))
+	found, errs := make([][]storedSnapshot, len(lives)), make([]error, len(lives))
 	var listings errgroup.Group
 	listings.SetLimit(4)
 	for i, life := range lives {
@@ -57,11 +58,15 @@ func (r resticReader) list(ctx context.Context, req api.ArchiveRequest) ([]store
 					found[i] = append(found[i], storedSnapshot{b, repository, s})
 				}
 			}
-			return err
+			errs[i] = err
+			return nil
 		})
 	}
-	err := listings.Wait()
-	all := slices.Concat(found...)
+	_ = listings.Wait()
+	all, err := slices.Concat(found...), errs[len(errs)-1]
+	if len(all) == 0 { // otherwise a damaged predecessor would hide the volume's own backups
+		err = cmp.Or(errs...)
+	}
 	slices.SortFunc(all, func(a, b storedSnapshot) int { return b.At.Compare(a.At) })
 	return all, err
 }

@@ -98,7 +98,7 @@ func (w *resticWriter) write(ctx context.Context, p volumePlan, at time.Time, op
 			return err
 		})
 	} else {
-		err = w.node.ReadVolume(ctx, w.volume, opts, func(ctx context.Context, dir string, pause func(func(context.Context) error) error) (err error) {
+		err = w.node.ReadVolume(ctx, w.volume, opts, func(ctx context.Context, dir string, pause func(catchUp, update func(context.Context) error) error) (err error) {
 			req.Dir, req.Pause = dir, pause
 			written, err = w.own.Backup(ctx, before, req)
 			return err

@@ -22,7 +22,8 @@ type datedBackup struct {
 const noneHeld = -1
 
 // applyRetention returns the indexes of the backups to delete, in ascending order, and that of the
-// backup which the shrink guard holds. backups are sorted oldest first. The newest is always kept.
+// backup which the shrink guard holds. backups are sorted oldest first. The newest is always kept,
+// and so is the newest dump.
 // dismissed is [cluster.VolumeBackup.ShrinkDismissed].
 //
 // The result depends only on the stored backups, so a restart of the agent does not change it.
@@ -36,6 +37,12 @@ func applyRetention(backups []datedBackup, policy cluster.BackupPolicy, now time
 	keepPerPeriod(backups, kept, policy.KeepDaily, func(t time.Time) (int, int) { return t.In(zone).Year(), t.In(zone).YearDay() })
 	keepPerPeriod(backups, kept, policy.KeepWeekly, func(t time.Time) (int, int) { return t.In(zone).ISOWeek() })
 	keepPerPeriod(backups, kept, policy.KeepMonthly, func(t time.Time) (int, int) { return t.In(zone).Year(), int(t.In(zone).Month()) })
+	for i, b := range slices.Backward(backups) {
+		if b.dump { // later backups of files can be of a replacement that has not loaded it
+			kept[i] = true
+			break
+		}
+	}
 	held = lastLarge(backups, dismissed)
 	for i := range backups {
 		if !kept[i] && i != held {

@@ -122,3 +122,11 @@ func TestShrinkGuardComparesDumpsOnlyWithDumps(t *testing.T) {
 		t.Errorf("backup %d is held after the dump has shrunk, want 2", got)
 	}
 }
+
+func TestNewestDumpNeverExpires(t *testing.T) {
+	at := func(day int) time.Time { return time.Date(2026, 3, day, 12, 0, 0, 0, time.UTC) }
+	backups := []datedBackup{{at(1), 1, true}, {at(2), 1, true}, {at(3), 1, false}, {at(4), 1, false}}
+	if got, _ := applyRetention(backups, cluster.BackupPolicy{Keep: 1}, at(4), 0); !slices.Equal(got, []int{0, 2}) {
+		t.Errorf("the expired backups are %v, want 0 and 2", got)
+	}
+}

@@ -38,7 +38,7 @@ func (plainVolumes) DumpVolume(context.Context, cluster.Volume, func(string) err
 func (plainVolumes) VolumesUsedWith(cluster.Volume) []cluster.Volume { return nil }
 
 func (plainVolumes) ReadVolume(ctx context.Context, v cluster.Volume, _ work.BackupOptions, read work.VolumeReader) error {
-	return read(ctx, v.HostPath, func(update func(context.Context) error) error { return update(ctx) })
+	return read(ctx, v.HostPath, func(_, update func(context.Context) error) error { return update(ctx) })
 }
 
 // fakeVolumeSource is a node with one volume backed by a directory, and one that is not backed up.

@@ -57,9 +57,6 @@ func (p volumePlan) write(ctx context.Context, to backupWriter, at time.Time, ti
 	if len(p.policy.Exclude.List()) > 0 {
 		opts.Exclude = p.policy.Exclude.Matches
 	}
-	if p.dump {
-		ticket.Leave()
-	}
 	bytes, err := to.write(ctx, p, at, opts, progress)
 	return backupResult{bytes, time.Duration(paused.Load())}, err
 }

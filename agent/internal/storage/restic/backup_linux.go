@@ -26,8 +26,8 @@ import (
 type BackupRequest struct {
 	Dir     string // the volume's directory
 	Exclude func(name string) bool
-	// Pause calls update once, while nothing writes to Dir.
-	Pause    func(update func(context.Context) error) error
+	// Pause calls update once, while nothing writes to Dir. It can call catchUp before.
+	Pause    func(catchUp, update func(context.Context) error) error
 	Cluster  cluster.ID
 	At       time.Time
 	Progress func(bytes int64) // of the volume's content, so far
@@ -94,7 +94,7 @@ func (r *Repository) write(ctx context.Context, l Listing, req BackupRequest, ru
 		return s, err
 	}
 	defer lock.Close()
-	defer trimCache(w.dir) // if it fails, the next backup tries again
+	defer r.trimCache() // if it fails, the next backup tries again
 	if !l.Exists {
 		if err := r.register(ctx); err != nil {
 			return s, err
@@ -133,8 +133,10 @@ func (w *backupWriter) copyVolume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.paused = true
-	return w.Pause(w.mirror.Update)
+	return w.Pause(w.mirror.Precopy, func(ctx context.Context) error {
+		w.paused = true
+		return w.mirror.Update(ctx)
+	})
 }
 
 // reserve makes space for the copy of a file. A tenth of the free space always stays for the tasks.

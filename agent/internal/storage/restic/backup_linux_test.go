@@ -79,9 +79,13 @@ func (v *testVolume) list() Listing {
 }
 
 func (v *testVolume) tryBackup(ctx context.Context) (Snapshot, error) {
+	return v.tryBackupAfter(ctx, v.list())
+}
+
+func (v *testVolume) tryBackupAfter(ctx context.Context, l Listing) (Snapshot, error) {
 	v.at = v.at.Add(time.Hour)
-	return v.Backup(ctx, v.list(), BackupRequest{Dir: v.dir, Cluster: cluster.ID{7}, At: v.at, Progress: func(int64) {},
-		Pause: func(update func(context.Context) error) error { v.inPause(); return update(ctx) }})
+	return v.Backup(ctx, l, BackupRequest{Dir: v.dir, Cluster: cluster.ID{7}, At: v.at, Progress: func(int64) {},
+		Pause: func(_, update func(context.Context) error) error { v.inPause(); return update(ctx) }})
 }
 
 // backUp checks that the new backup is listed, and is an exact copy.

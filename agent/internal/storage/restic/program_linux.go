@@ -132,7 +132,7 @@ func (r *Repository) run(ctx context.Context, in invocation) error {
 	defer os.RemoveAll(temp)
 	cmd := exec.CommandContext(ctx, path, slices.Concat(backend.args, in.args)...)
 	cmd.Env = slices.Concat(limits, backend.env, []string{"RESTIC_PASSWORD=" + r.Destination.RepositoryPasswords[r.Name],
-		"RESTIC_CACHE_DIR=" + r.cacheDir(temp), "TMPDIR=" + temp, "TZ=UTC", "RESTIC_PROGRESS_FPS=2"})
+		"RESTIC_CACHE_DIR=" + r.cacheDir(), "TMPDIR=" + temp, "TZ=UTC", "RESTIC_PROGRESS_FPS=2"})
 	for _, name := range inherited {
 		if value, ok := os.LookupEnv(name); ok {
 			cmd.Env = append(cmd.Env, name+"="+value)

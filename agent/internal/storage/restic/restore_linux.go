@@ -100,6 +100,7 @@ func (r *Repository) Restore(ctx context.Context, snapshot string, name filetree
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	defer r.trimCache() // if it fails, the next restore tries again
 	restored, free := Restored{temp}, freeBytes(temp)
 	errFull := cluster.Errorf(cluster.CodeRejected, "the restore needs temporary space for the files, but %s has only %s free: "+
 		"free up disk space", r.Dir, bytesize.Format(free))

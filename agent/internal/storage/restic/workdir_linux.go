@@ -20,7 +20,7 @@ type WorkDir string
 const (
 	tempDirName  = "tmp"
 	cacheDirName = "cache"
-	// maxCacheSize limits what stays of restic's cache of one repository after a backup, in bytes.
+	// maxCacheSize limits what stays of restic's cache of one repository after a backup or a restore, in bytes.
 	maxCacheSize = 1 << 30
 )
 
@@ -51,17 +51,18 @@ func (d WorkDir) RemoveCaches(unused func(cluster.ID) bool) (err error) {
 	return err
 }
 
-// cacheDir returns the volume's cache if the node has one, and otherwise a place in temp.
-func (r *Repository) cacheDir(temp string) string {
+// cacheDir returns the volume's cache if the node has one. All other repositories share a cache, which
+// lasts until the agent restarts.
+func (r *Repository) cacheDir() string {
 	if _, err := os.Stat(r.Dir.volume(r.Volume)); err == nil && !r.Volume.IsZero() {
-		temp = r.Dir.volume(r.Volume)
+		return filepath.Join(r.Dir.volume(r.Volume), cacheDirName)
 	}
-	return filepath.Join(temp, cacheDirName)
+	return filepath.Join(string(r.Dir), tempDirName, cacheDirName)
 }
 
-// trimCache removes a volume's cache if it is too large. restic downloads what it needs again.
-func trimCache(volumeDir string) error {
-	dir, size := filepath.Join(volumeDir, cacheDirName), int64(0)
+// trimCache removes the repository's cache if it is too large. restic downloads what it needs again.
+func (r *Repository) trimCache() error {
+	dir, size := r.cacheDir(), int64(0)
 	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error { // readers can change it meanwhile
 		if err == nil {
 			if info, err := entry.Info(); err == nil {

@@ -107,7 +107,7 @@ func (m *Manager) copyVolume(ctx context.Context, v cluster.Volume, opts BackupO
 		return nil, err
 	}
 	if err = copied.Update(ctx); err == nil {
-		err = m.whilePaused(ctx, v, opts, copied.Update)
+		err = m.whilePaused(ctx, v, opts, copied.Precopy, copied.Update)
 	}
 	if err != nil {
 		return nil, errors.Join(err, copied.Close())
@@ -119,7 +119,8 @@ func (m *Manager) copyVolume(ctx context.Context, v cluster.Volume, opts BackupO
 }
 
 // Read lets a backup program read the volume's directory. read must call pause once, and must end the
-// copy in update; the tasks are frozen meanwhile. If Read fails, read may still be running.
+// copy in update; the tasks are frozen meanwhile. catchUp may be called before that, to copy recent changes.
+// If Read fails, read may still be running.
 func (m *Manager) Read(ctx context.Context, v cluster.Volume, opts BackupOptions, read VolumeReader) error {
 	defer opts.Pause.Leave()
 	return m.detached(ctx, v, func(ctx context.Context, own *Manager) error {
@@ -130,13 +131,15 @@ func (m *Manager) Read(ctx context.Context, v cluster.Volume, opts BackupOptions
 		if err != nil {
 			return err
 		}
-		err = read(ctx, v.HostPath, func(update func(context.Context) error) error { return own.whilePaused(ctx, v, opts, update) })
+		err = read(ctx, v.HostPath, func(catchUp, update func(context.Context) error) error {
+			return own.whilePaused(ctx, v, opts, catchUp, update)
+		})
 		return explainPauseLimit(v, err, opts.MaxPause)
 	})
 }
 
 // VolumeReader is the argument of [Manager.Read].
-type VolumeReader func(ctx context.Context, dir string, pause func(update func(context.Context) error) error) error
+type VolumeReader func(ctx context.Context, dir string, pause func(catchUp, update func(context.Context) error) error) error
 
 func explainPauseLimit(v cluster.Volume, err error, limit time.Duration) error {
 	if !errors.Is(err, ErrPauseLimit) {

@@ -24,7 +24,7 @@ const (
 // sharedPause is one pause for several concurrent backups, so that they show the same point in time. It
 // begins when each has arrived or left, and ends when all that have arrived have read their volumes.
 type sharedPause struct {
-	ready chan struct{} // closed when expected is 0; the fields below mu are final then, except reading
+	ready chan struct{} // closed when expected is 0; the fields below mu are final then, except the counts
 
 	mu       sync.Mutex
 	expected int
@@ -32,6 +32,8 @@ type sharedPause struct {
 	volumes  []cluster.Volume
 	limit    time.Duration // the shortest; 0 means none
 	reading  int
+	updating int           // the backups that are still in awaitOthers
+	updated  chan struct{} // closed when updating is 0, after ready
 
 	begin     sync.Once
 	start     time.Time               // zero if no task was frozen
@@ -50,7 +52,7 @@ type PauseTicket struct {
 
 // SharePause returns a ticket for each of n concurrent backups.
 func SharePause(n int) (tickets []*PauseTicket) {
-	p := &sharedPause{ready: make(chan struct{}), resumed: make(chan struct{}), expected: n}
+	p := &sharedPause{ready: make(chan struct{}), updated: make(chan struct{}), resumed: make(chan struct{}), expected: n}
 	p.paused, p.end = context.WithCancelCause(context.Background())
 	for range n {
 		tickets = append(tickets, &PauseTicket{pause: p})
@@ -83,26 +85,25 @@ func (t *PauseTicket) use(join func()) (joined bool) {
 
 // whilePaused calls read while the volume's tasks are frozen, between their backup hooks. The tasks
 // resume as soon as the limit has passed, or a backup in the pause is canceled. That does not wait for
-// read, which may be blocked by a stalled destination.
-func (m *Manager) whilePaused(ctx context.Context, v cluster.Volume, opts BackupOptions, read func(context.Context) error) error {
+// read, which may be blocked by a stalled destination. catchUp, which can be nil, is called before the
+// pause if the backup has had to wait for others.
+func (m *Manager) whilePaused(ctx context.Context, v cluster.Volume, opts BackupOptions, catchUp, read func(context.Context) error) error {
 	joined := opts.Pause.use(func() {
 		p := opts.Pause.pause
 		p.stores, p.volumes, p.reading = append(p.stores, m.store), append(p.volumes, v), p.reading+1
+		p.updating++
 		p.limit = min(cmp.Or(p.limit, opts.MaxPause), cmp.Or(opts.MaxPause, p.limit))
 	})
 	if !joined {
 		opts.Pause = SharePause(1)[0]
-		return m.whilePaused(ctx, v, opts, read)
+		return m.whilePaused(ctx, v, opts, catchUp, read)
 	}
 	p := opts.Pause.pause
 	if ctx.Err() != nil { // before the hooks, which AfterFunc would race with
 		p.end(context.Cause(ctx))
 	}
 	defer context.AfterFunc(ctx, func() { p.end(context.Cause(ctx)) })()
-	select {
-	case <-p.ready:
-	case <-p.paused.Done():
-	}
+	p.awaitOthers(catchUp)
 	p.begin.Do(func() { m.beginPause(p) })
 	err := context.Cause(p.paused)
 	if err == nil {
@@ -125,6 +126,34 @@ func (m *Manager) whilePaused(ctx context.Context, v cluster.Volume, opts Backup
 	}
 	<-p.resumed
 	return errors.Join(err, p.resumeErr)
+}
+
+// maxIdleWait is the wait for other backups after which the changes since are copied before the pause.
+const maxIdleWait = 2 * time.Second
+
+// awaitOthers returns when all backups are ready for the pause, or that has ended.
+func (p *sharedPause) awaitOthers(catchUp func(context.Context) error) {
+	arrived := time.Now()
+	select {
+	case <-p.ready:
+	case <-p.paused.Done():
+		return
+	}
+	if catchUp != nil && time.Since(arrived) > maxIdleWait {
+		if err := catchUp(p.paused); err != nil {
+			p.end(err)
+		}
+	}
+	p.mu.Lock()
+	p.updating--
+	if p.updating == 0 {
+		close(p.updated)
+	}
+	p.mu.Unlock()
+	select {
+	case <-p.updated:
+	case <-p.paused.Done():
+	}
 }
 
 // beginPause freezes the tasks, or else ends the pause with the reason. They resume when it ends.

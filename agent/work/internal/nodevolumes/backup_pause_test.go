@@ -78,9 +78,9 @@ func TestVolumesOfAGroupShareOnePause(t *testing.T) {
 		wantEvents string
 		wantPause  time.Duration // of "data"; 0 if its backup fails
 	}{
-		"both":              {wantEvents: "before-backup freeze data logs thaw after-backup", wantPause: 2 * time.Second},
-		"one fails early":   {logsFail: true, wantEvents: "before-backup freeze data thaw after-backup", wantPause: time.Second},
-		"the limit of logs": {logsLimit: time.Millisecond, wantEvents: "before-backup freeze thaw after-backup data logs"},
+		"both":              {wantEvents: "catch-up before-backup freeze data logs thaw after-backup", wantPause: 2 * time.Second},
+		"one fails early":   {logsFail: true, wantEvents: "catch-up before-backup freeze data thaw after-backup", wantPause: time.Second},
+		"the limit of logs": {logsLimit: time.Millisecond, wantEvents: "catch-up before-backup freeze thaw after-backup data logs"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h, m, volumes := newDatabaseHost(t)
@@ -93,11 +93,11 @@ func TestVolumesOfAGroupShareOnePause(t *testing.T) {
 			for i, ticket := range SharePause(2) {
 				opts := BackupOptions{Pause: ticket, MaxPause: time.Duration(i) * c.logsLimit, Paused: func(d time.Duration) { paused[i] = d }}
 				backups.Go(func() {
-					errs[i] = m.Read(t.Context(), volumes[i], opts, func(_ context.Context, _ string, pause func(func(context.Context) error) error) error {
+					errs[i] = m.Read(t.Context(), volumes[i], opts, func(_ context.Context, _ string, pause func(_, _ func(context.Context) error) error) error {
 						if <-time.After(time.Duration(i) * time.Hour); i == 1 && c.logsFail {
 							return errors.New("the destination is down")
 						}
-						return pause(func(context.Context) error {
+						return pause(func(context.Context) error { return h.record("catch-up") }, func(context.Context) error {
 							<-time.After(time.Duration(i+1) * time.Second)
 							return h.record(volumes[i].Name)
 						})

@@ -53,8 +53,12 @@ func (m *Manager) HasDump(v cluster.Volume) bool {
 // task is paused.
 func (m *Manager) Dump(ctx context.Context, v cluster.Volume, store func(dir string) error) error {
 	t, _ := m.taskWithAction(v, dumpAction)
-	if _, loading := m.loading.Load(v.ID); loading || !t.Ready {
-		return cluster.Errorf(cluster.CodeUnavailable, "dump volume %q: its task is starting, unhealthy or loading a dump: %w", v.Name, ErrTaskStarting)
+	errWait := cluster.Errorf(cluster.CodeUnavailable, "dump volume %q: its task is starting, unhealthy or loading a dump: %w", v.Name, ErrTaskStarting)
+	if !t.Ready {
+		return errWait
+	}
+	if _, busy := m.dumps.LoadOrStore(v.ID, dumpAction); busy {
+		return errWait
 	}
 	dump, err := m.store.WriteDump(func(to io.Writer) error {
 		ctx, cancel := context.WithCancelCause(ctx)
@@ -63,6 +67,7 @@ func (m *Manager) Dump(ctx context.Context, v cluster.Volume, store func(dir str
 		defer stall.Stop()
 		return t.StreamAction(ctx, dumpAction, nil, watchedWriter{to, stall})
 	})
+	m.dumps.Delete(v.ID)
 	if err != nil {
 		return cluster.Errorf(cluster.CodeRejected, "dump volume %q: action %q of task %q: %w", v.Name, dumpAction, t.Spec.Name, err)
 	}
@@ -95,10 +100,10 @@ func (m *Manager) restoreDump(ctx context.Context, v cluster.Volume, replace boo
 		return volume.Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: the backup is a dump, "+
 			"which is loaded into the running task: add -replace", v.Name)
 	}
-	if _, busy := m.loading.LoadOrStore(v.ID, true); busy {
-		return volume.Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: another dump is being loaded: wait until that is done", v.Name)
+	if _, busy := m.dumps.LoadOrStore(v.ID, loadAction); busy {
+		return volume.Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: a dump is being made or loaded: wait until that is done", v.Name)
 	}
-	defer m.loading.Delete(v.ID)
+	defer m.dumps.Delete(v.ID)
 	dump, sum, err := m.store.ReadDump(ctx, from, info)
 	if err != nil {
 		return sum, fmt.Errorf("restore volume %q: nothing was changed: %w", v.Name, err)
@@ -121,6 +126,12 @@ func (m *Manager) restoreDump(ctx context.Context, v cluster.Volume, replace boo
 	}
 	m.log.Info("dump loaded", "volume", v.Name)
 	return sum, nil
+}
+
+// isLoadingDump reports whether the volume may be empty, or have part of a dump.
+func (m *Manager) isLoadingDump(v cluster.Volume) bool {
+	action, _ := m.dumps.Load(v.ID)
+	return action == loadAction
 }
 
 func (m *Manager) awaitsRestore(v cluster.Volume) bool {

@@ -24,6 +24,9 @@ type dumpHost struct {
 	output  string
 	err     error // of each action
 	loaded  string
+	listed  bool // the schedule could back the volume up during the load
+	manager *Manager
+	inDump  func()
 }
 
 func (h *dumpHost) Allocs() []Alloc {
@@ -32,9 +35,10 @@ func (h *dumpHost) Allocs() []Alloc {
 	task.StreamAction = func(_ context.Context, action string, stdin io.ReadCloser, stdout io.Writer) error {
 		if action == dumpAction {
 			io.WriteString(stdout, h.output)
+			h.inDump()
 		} else {
 			text, _ := io.ReadAll(stdin)
-			h.loaded = string(text)
+			h.loaded, h.listed = string(text), len(h.manager.List()) > 0
 		}
 		return h.err
 	}
@@ -56,8 +60,9 @@ func newDumpHost(t *testing.T, awaitsRestore bool) (*dumpHost, *Manager, cluster
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &dumpHost{store: store, readyAt: time.Now(), output: "INSERT 1"}
-	return h, New(Config{Host: h, Store: store, StateDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}), v
+	h := &dumpHost{store: store, readyAt: time.Now(), output: "INSERT 1", inDump: func() {}}
+	h.manager = New(Config{Host: h, Store: store, StateDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
+	return h, h.manager, v
 }
 
 func dumpOf(ctx context.Context, m *Manager, v cluster.Volume) ([]byte, error) {
@@ -117,9 +122,22 @@ func TestDumpIsLoadedByTheRunningTask(t *testing.T) {
 			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) || (h.loaded == "INSERT 1") != (err == nil) {
 				t.Errorf("%s: loaded %q, error %v; want %q", name, h.loaded, err, c.want)
 			}
-			if files, _ := os.ReadDir(v.HostPath); len(files) > 0 || err == nil && time.Now().Before(h.readyAt) {
-				t.Errorf("%s: the volume has %v, or the task was not healthy", name, files)
+			if files, _ := os.ReadDir(v.HostPath); len(files) > 0 || h.listed || err == nil && time.Now().Before(h.readyAt) {
+				t.Errorf("%s: the volume has %v, or it was listed, or the task was not healthy", name, files)
 			}
 		})
+	}
+}
+
+func TestNothingIsLoadedDuringADump(t *testing.T) {
+	h, m, v := newDumpHost(t, false)
+	stream, err := dumpOf(t.Context(), m, v)
+	must(t, err)
+	h.inDump = func() {
+		_, err = m.Restore(t.Context(), v, true, func() (io.Reader, error) { return bytes.NewReader(stream), nil })
+	}
+	_, dumpErr := dumpOf(t.Context(), m, v)
+	if must(t, dumpErr); err == nil || h.loaded != "" {
+		t.Errorf("the restore has returned %v, and loaded %q", err, h.loaded)
 	}
 }

@@ -95,6 +95,9 @@ func (m *Manager) freeze(ctx context.Context, stores []*volume.Manager, volumes 
 		release()
 		return noop, err
 	}
+	if len(m.usersOf(volumes)) == 0 { // reading an unused volume must not delay other pauses
+		return func() error { release(); return nil }, nil
+	}
 	m.freezeMu.Lock()
 	others := m.loadFrozen()
 	var allocs []cluster.ID

@@ -33,7 +33,7 @@ func (m *Manager) saveLive(ctx context.Context, v cluster.Volume, to io.Writer, 
 	}
 	fullPause := time.Since(start)
 	if err == nil {
-		err = m.whilePaused(ctx, v, opts, b.WriteRest)
+		err = m.whilePaused(ctx, v, opts, nil, b.WriteRest)
 	}
 	switch {
 	case err == nil:

@@ -58,7 +58,7 @@ func TestTasksResumeWhileDestinationStalls(t *testing.T) {
 			}
 			host, start := writerHost{ctx: after(c.agentStops), thawed: make(chan time.Time, 1)}, time.Now()
 			m := New(Config{Host: host, Store: store, Drivers: map[string]driver.Driver{"test": host}, StateDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
-			err = m.whilePaused(after(c.canceled), v, BackupOptions{MaxPause: c.limit}, func(context.Context) error {
+			err = m.whilePaused(after(c.canceled), v, BackupOptions{MaxPause: c.limit}, nil, func(context.Context) error {
 				<-time.After(time.Hour)
 				return nil
 			})

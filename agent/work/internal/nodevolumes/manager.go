@@ -88,7 +88,7 @@ type sharedState struct {
 	clusterID cluster.ID
 
 	failed     sync.Map // the IDs of the volumes that have failed since the agent started
-	loading    sync.Map // the IDs of the volumes that a dump is being restored into
+	dumps      sync.Map // by volume ID: dumpAction or loadAction, while that is in progress
 	migrations volumeMigrations
 	userFrozen sync.Map              // the IDs of the tasks that users have frozen
 	freezeMu   sync.Mutex            // held while tasks are frozen for a backup
@@ -160,7 +160,8 @@ func (m *Manager) List() (all []cluster.Volume) {
 			}
 		}
 	}
-	return append(all, slices.DeleteFunc(m.heldShares(), func(v cluster.Volume) bool { return v.Sharing.Incomplete || v.ClassMove.IsFinal() })...)
+	all = append(all, slices.DeleteFunc(m.heldShares(), func(v cluster.Volume) bool { return v.Sharing.Incomplete || v.ClassMove.IsFinal() })...)
+	return slices.DeleteFunc(all, m.isLoadingDump)
 }
 
 // Publish reports the volumes on this node's disk in its attributes, if they have changed.

@@ -53,8 +53,6 @@ type listing struct {
 // list asks all readers of the locations at once, and returns their responses in order. A volume without
 // an ID is searched by name.
 func (s Search) list(ctx context.Context, sn *state.Snapshot, v *cluster.Volume, locations []string) (all []*listing) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
-	defer cancel()
 	var requests sync.WaitGroup
 	for _, location := range locations {
 		readers := backups.Readers(sn, v, location)
@@ -68,6 +66,8 @@ func (s Search) list(ctx context.Context, sn *state.Snapshot, v *cluster.Volume,
 			requests.Go(func() {
 				if l.request, l.err = reader.Request(sn, s.Client, v); l.err == nil {
 					l.request.ByName, l.request.Operator = v.ID.IsZero(), s.Operator
+					ctx, cancel := context.WithTimeout(ctx, listTimeoutOf(l.request))
+					defer cancel()
 					l.found, l.err = s.Client.List(ctx, reader.Node, l.request)
 				}
 				l.err = onNode(sn, reader.Node, l.err)

@@ -8,9 +8,11 @@ import (
 	"encoding/json"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/backupstream"
+	"github.com/cluster/cluster/internal/storage/resticspec"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/state"
@@ -22,6 +24,13 @@ const maxUnknownRepositories = 8
 
 func isRestic(req api.ArchiveRequest) bool {
 	return req.Destination != nil && req.Destination.Format == api.FormatRestic
+}
+
+func listTimeoutOf(req api.ArchiveRequest) time.Duration {
+	if isRestic(req) {
+		return resticspec.ListTimeout + listTimeout
+	}
+	return listTimeout
 }
 
 // listRepositories completes a search by name with the repositories of the volumes that the servers do not
