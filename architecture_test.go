@@ -343,7 +343,7 @@ var purePackages = []string{
 	"cmd/internal/commands/doctorcmd/doctorchecks", "internal/build/dockerfile",
 	"internal/policy/containerpolicy", "internal/policy/hostaccess", "internal/policy/labelselector",
 	"internal/project", "internal/project/colocate", "internal/project/kube", "internal/storage/arbiter",
-	"internal/storage/sharespec", "jobspec", "jobspec/compose", "jobspec/template", "scheduler",
+	"internal/storage/sharespec", "internal/storage/testrestore", "jobspec", "jobspec/compose", "jobspec/template", "scheduler",
 	"scheduler/scaling", "server/acl", "server/internal/problems", "server/internal/projects/imageupdate",
 	"server/internal/storage/replicas", "server/internal/storage/shares", "server/state",
 }

@@ -15,6 +15,11 @@ type BackupHistory struct {
 	// Locations are the directories and buckets that were written to, the most recent first.
 	Locations    []string            `json:",omitempty"`
 	Predecessors []VolumePredecessor `json:",omitempty"` // oldest first
+
+	Tests BackupTests `json:",omitzero"`
+	// TestOf is set only in the scratch volume of a test restore, which the leader deletes. It is the tested
+	// volume.
+	TestOf ID `json:",omitzero"`
 }
 
 // VolumePredecessor is a lost volume that a restore has replaced. Its backups have its ID in their

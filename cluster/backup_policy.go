@@ -31,6 +31,9 @@ type BackupPolicy struct {
 	Exclude *ExcludePatterns `json:",omitempty"`
 	// MaxPause limits how long tasks are paused for a backup of their volume.
 	MaxPause time.Duration `json:",omitempty"`
+	// TestEvery is the time between test restores; 0 means none. With TestSample, they only read the backup.
+	TestEvery  time.Duration `json:",omitempty"`
+	TestSample bool          `json:",omitempty"`
 	// ModifyTime is when the policy was stored, in unix nanoseconds. Only servers set it.
 	ModifyTime int64 `json:",omitempty"`
 }
@@ -47,7 +50,9 @@ func (p BackupPolicy) HasCalendarRules() bool {
 }
 
 // HasFields05 reports whether the policy has a setting that releases up to 0.4.0 ignore.
-func (p BackupPolicy) HasFields05() bool { return p.HasCalendarRules() || len(p.Exclude.List()) > 0 }
+func (p BackupPolicy) HasFields05() bool {
+	return p.HasCalendarRules() || len(p.Exclude.List()) > 0 || p.TestEvery != 0
+}
 
 // Location returns the policy's time zone, or UTC if that is unknown.
 func (p BackupPolicy) Location() *time.Location {
@@ -92,6 +97,10 @@ func (p BackupPolicy) Validate() error {
 		return Errorf(CodeInvalid, "the interval is %s: backups must be at least 1m apart", p.Interval)
 	case min(p.Keep, p.KeepDaily, p.KeepWeekly, p.KeepMonthly) < 0 || p.KeepFor < 0 || p.MaxPause < 0:
 		return Errorf(CodeInvalid, "the retention and the maximum pause must not be negative")
+	case p.TestEvery != 0 && p.TestEvery < time.Hour:
+		return Errorf(CodeInvalid, "the test interval is %s: test restores must be at least 1h apart", p.TestEvery)
+	case p.TestSample && p.TestEvery == 0:
+		return Errorf(CodeInvalid, "testing a sample needs a test interval: set one, such as 168h")
 	case p.HasCalendarRules() && p.KeepFor > 0 && p.Keep == 0:
 		return Errorf(CodeInvalid, "the maximum age would have no effect, because it does not apply to daily, weekly "+
 			"or monthly backups: remove it, or also set the number of newest backups to keep")
@@ -170,6 +179,11 @@ func (p BackupPolicy) String() string {
 	}
 	if p.MaxPause > 0 {
 		text += ", pause at most " + compactDuration(p.MaxPause)
+	}
+	if p.TestSample {
+		text += ", test a sample every " + compactDuration(p.TestEvery)
+	} else if p.TestEvery > 0 {
+		text += ", test every " + compactDuration(p.TestEvery)
 	}
 	return text
 }

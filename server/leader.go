@@ -92,7 +92,7 @@ func (s *Server) leaderLoop(ctx context.Context) error {
 		"gossip keys": s.ca.runKeyRotation, "state migration": s.enableFeatures, "expired tokens": s.gcExpiredTokens,
 		"variable locks": s.expireVariableLocks, "variable keys": s.reencryptVariables, "notifications": s.runNotifications,
 		"typed fields": s.enableTypedFields, "shared volumes": s.manageShares, "projects": s.deployProjects,
-		"standby images": s.assignStandbyImages, "dead clients": s.removeDeadClients,
+		"standby images": s.assignStandbyImages, "dead clients": s.removeDeadClients, "backup tests": s.testBackups,
 	} {
 		tasks.Go(func() { s.runLeaderTask(ctx, name, task) })
 	}

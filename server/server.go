@@ -23,6 +23,7 @@ import (
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/internal/raftstore"
+	"github.com/cluster/cluster/server/internal/storage/volumes"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
@@ -111,6 +112,7 @@ type Server struct {
 	dataKeys      vars.Keys
 	problems      problemCache
 	projectChecks projects.Checks
+	backupTester  volumes.Tester
 	clock         atomic.Pointer[clockReading]
 	now           func() time.Time // the host's clock, for comparison with other servers
 }

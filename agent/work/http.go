@@ -68,6 +68,7 @@ func (n *Node) Handler() http.Handler {
 	} {
 		mux.Handle("/v1/client/allocation/{alloc}/"+verb, handleRoute(one.methods, n.withAlloc(one.serve)))
 	}
+	n.registerBackupTests(mux)
 	return mux
 }
 

@@ -30,9 +30,9 @@ func (r *allocRunner) closeTaskAPI(i int) {
 }
 
 // openTaskAPI serves a task's socket until lifetime ends. A failure does not stop the task, because
-// most tasks never use the socket.
+// most tasks never use the socket. The copy of a service in a test restore gets none.
 func (r *allocRunner) openTaskAPI(lifetime context.Context, task string, notice func(string)) {
-	if r.node.config.TaskAPI == nil {
+	if r.node.config.TaskAPI == nil || r.record().Alloc.Job.IsBackupTest() {
 		return
 	}
 	serve, err := r.node.config.TaskAPI.Listen(r.node.allocDir(r.id).Secrets(task), r.id)

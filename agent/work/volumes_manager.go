@@ -16,7 +16,10 @@ import (
 
 // Volumes returns this node's dynamic volumes, except those that are migrating or awaiting a
 // restore.
-func (n *Node) Volumes() (all []cluster.Volume) { return n.volumes.List() }
+// The scratch volumes of test restores are left out, so that they are never backed up.
+func (n *Node) Volumes() (all []cluster.Volume) {
+	return slices.DeleteFunc(n.volumes.List(), func(v cluster.Volume) bool { return v.IsBackupTest() })
+}
 
 // ClusterID returns the cluster that this node's backups record.
 func (n *Node) ClusterID() cluster.ID { return n.config.ClusterID }

@@ -59,6 +59,7 @@ const (
 	ProblemBackupOverdue       ProblemCode = "backup-overdue"
 	ProblemBackupShrunk        ProblemCode = "backup-shrunk"
 	ProblemBackupPause         ProblemCode = "backup-pause"
+	ProblemBackupTestFailed    ProblemCode = "backup-test-failed"
 	ProblemBackupLocal         ProblemCode = "backup-local"
 	ProblemCertificateExpiring ProblemCode = "certificate-expiring"
 	ProblemCertificateMissing  ProblemCode = "certificate-missing"

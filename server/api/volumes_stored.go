@@ -20,7 +20,7 @@ var (
 )
 
 func storedBackupRoutes() []Route {
-	return slices.Concat(backupSettingsRoutes(), backupNodeRoutes(), backupBrowseRoutes(),
+	return slices.Concat(backupSettingsRoutes(), backupNodeRoutes(), backupBrowseRoutes(), backupTestRoutes(),
 		[]Route{StoredBackupsList, StoredBackupCreate, StoredBackupRestore, VolumeBackupsList, VolumeRecover, VolumeRecoverFrom, VolumeRecoveryRead})
 }
 

@@ -120,6 +120,10 @@ func editBackupPolicy(v *pageRequest) error {
 			{Name: "daily", Label: "Daily backups", to: &policy.KeepDaily, Hint: "Also keeps the last backup of this many days."},
 			{Name: "weekly", Label: "Weekly backups", to: &policy.KeepWeekly, Hint: "Also keeps the last backup of this many weeks."},
 			{Name: "monthly", Label: "Monthly backups", to: &policy.KeepMonthly, Hint: "Also keeps the last backup of this many months."},
+		}}, {Title: "Test restores", Fields: []formField{
+			{Name: "test", Label: "Test interval", Example: "168h", to: &policy.TestEvery,
+				Hint: "Restores the newest backup into a scratch volume, and starts an isolated copy of its service."},
+			{Name: "sample", Label: "Only read the backup, or a sample of it", to: &policy.TestSample},
 		}}}}
 	return v.serveForm("settings", p, func() error {
 		var patterns []string

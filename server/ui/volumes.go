@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/testrestore"
 	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
@@ -135,6 +136,8 @@ type volumePage struct {
 	Moving      bool
 	Restore     cluster.RestoreAdvice // set with NodeLost
 	Policy      string
+	Tests       cluster.BackupTests
+	TestSummary string // of Tests.Passed
 	Users       []allocRow
 	UsedBy      *allocRow // an allocation that prevents a restore, or nil
 	MayChange   bool
@@ -196,6 +199,11 @@ func showVolume(v *pageRequest) error {
 	p := volumePage{volumeSummary: summarizeVolume(stub, v.nodeNamesByID(ctx)[stub.NodeID], failing), ID: id, Path: view.HostPath, Created: view.CreateTime,
 		NodeLost: view.NodeLost, Moving: view.Move != nil || view.ClassMove.Active(), Policy: view.BackupSchedule,
 		ClassMove: view.ClassMove, MoveFailure: view.ConversionFailure}
+	if p.Tests = view.History().Tests; p.Tests.Passed != nil {
+		r := p.Tests.Passed
+		text := "in " + testrestore.Round(r.Duration).String() + ": " + testrestore.Describe(r)
+		p.TestSummary = strings.Join(append([]string{text}, r.Notes...), "; ")
+	}
 	if view.ClassMove != nil {
 		p.MoveStatus = volumestatus.Move(view.ClassMove)
 	}

@@ -33,6 +33,13 @@ func TestVolumePageOffersOnlyWhatCanSucceed(t *testing.T) {
 			status := cluster.ReplicaStatus{DRBDState: cluster.DRBDState{Disk: cluster.DiskUpToDate}, Resyncing: true, ResyncPercent: 40, Fault: "<blink>"}
 			v.Replication = &cluster.Replication{Formatted: true, Replicas: []cluster.Replica{{Status: status}}}
 		}, "Sending, 40 %", "<blink>"},
+		"tested": {func(_ *testUI, v *api.VolumeView, _ *api.StoredBackups) {
+			v.Backup, v.BackupHistory = &cluster.VolumeBackup{At: 1}, &cluster.BackupHistory{Tests: cluster.BackupTests{
+				Passed: &cluster.BackupTestResult{At: 1, Duration: time.Minute, Scope: cluster.TestedSample, SampleFiles: 2, Files: 9}}}
+		}, "in 1m0s: only a sample was read: 2 of 9 files", "test restore failed"},
+		"test failed": {func(_ *testUI, v *api.VolumeView, _ *api.StoredBackups) {
+			v.BackupHistory = &cluster.BackupHistory{Tests: cluster.BackupTests{Failed: &cluster.BackupTestResult{At: 1, Error: "<blink>"}}}
+		}, "The test restore failed", "<blink>"},
 		"old node": {func(w *testUI, _ *api.VolumeView, _ *api.StoredBackups) {
 			w.responses["GET "+api.StoredBackupsList.URL(id.String())] = cluster.Errorf(cluster.CodeNotFound, "404 page not found")
 			w.responses["GET "+api.VolumeBackupsList.URL(id.String())] = cluster.Errorf(cluster.CodeNotFound, "404 page not found")

@@ -42,3 +42,21 @@ func TestBackupsAreReadWithTheCapabilitiesOfTheirNamespace(t *testing.T) {
 		}
 	}
 }
+
+func TestCommandInABackupTestNeedsExec(t *testing.T) {
+	w, id := newTestAPI(t), cluster.ID{7}
+	w.apply(&state.UpsertVolume{Volume: &cluster.Volume{ID: id, Namespace: "default", Name: "data"}})
+	w.mustDo("PUT", "/v1/jobs", `{"Job": {"ID": "db", "TaskGroups": [{"Name": "db", "Volumes": {"v": {"Type": "host", "Source": "data"}},
+		"Tasks": [{"Name": "db", "Driver": "docker", "Config": {"image": "db"}, "VolumeMounts": [{"Volume": "v", "Destination": "/v"}]}]}]}}`)
+	may := func(capabilities string) string {
+		return `namespace "default" { capabilities = [` + capabilities + `] }`
+	}
+	w = w.requireAuth(map[string]string{"reader": may(`"host-volume-read", "alloc-exec"`), "writer": may(`"host-volume-write"`),
+		"both": may(`"host-volume-write", "alloc-exec"`)})
+	request := "PUT " + api.BackupTestStart.URL(id.String())
+	w.expect("reader", request, `{}`, http.StatusForbidden, "host-volume-write")
+	w.expect("writer", request, `{"Command": ["env"]}`, http.StatusForbidden, "alloc-exec")
+	for token, body := range map[string]string{"writer": `{}`, "both": `{"Command": ["env"]}`} {
+		w.expect(token, request, body, cluster.CodeRejected.Status(), "its node is down")
+	}
+}

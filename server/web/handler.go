@@ -121,6 +121,7 @@ func newAPIHandler(c Config) *apiHandler {
 	h.variables.keys.Safe, _ = c.Core.(vars.Sealer)
 	h.storage.handlerBase = &h.handlerBase
 	h.storage.volumes = volumes.NewManager(c.Core, volumes.NodeAPI(h.callNodeAsServer), c.Logger)
+	h.storage.connectTester()
 	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: metakey.CertificatePrefix}
 	h.routes = newRouteTable(h.endpoints())
 	return h

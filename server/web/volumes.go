@@ -21,13 +21,15 @@ import (
 type storageHandler struct {
 	*handlerBase
 	volumes *volumes.Manager
+	tester  *volumes.Tester
 	// backupSettingsMu keeps a destination from being deleted while a policy that names it is stored.
 	backupSettingsMu sync.Mutex
 }
 
 func (h *storageHandler) endpoints() map[api.Route]endpoint {
 	return mergeEndpoints(h.volumeEndpoints(), h.volumeMoveEndpoints(), h.replicaEndpoints(), h.sharedVolumeEndpoints(),
-		h.storageClassEndpoints(), h.storedBackupEndpoints(), h.backupBrowseEndpoints(), h.backupSettingsEndpoints())
+		h.storageClassEndpoints(), h.storedBackupEndpoints(), h.backupBrowseEndpoints(), h.backupSettingsEndpoints(),
+		h.backupTestEndpoints())
 }
 
 func (h *storageHandler) volumeEndpoints() map[api.Route]endpoint {

@@ -29,6 +29,9 @@ func lastBackup(v *cluster.Volume) string {
 
 func (f *finder) findVolumeProblems() {
 	for v := range f.Snapshot.Volumes(cluster.AllNamespaces) {
+		if v.IsBackupTest() { // the tested volume has its problems
+			continue
+		}
 		name, holder := qualified(v.Namespace, v.Name), f.Snapshot.Node(v.Holder())
 		if v.Backup != nil && v.Backup.Fault != "" { // also if its node is down, or the problem would seem to end
 			p := volumeProblem(api.ProblemBackupFailed, v)
@@ -40,6 +43,7 @@ func (f *finder) findVolumeProblems() {
 		}
 		f.findBackupLapse(v)
 		f.findBackupShrink(v)
+		f.findFailedBackupTest(v)
 		f.findLongPause(v)
 		p := volumeProblem(api.ProblemVolumeUnavailable, v)
 		p.Title = "Volume " + name + " is unavailable"

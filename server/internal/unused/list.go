@@ -85,7 +85,7 @@ func (l *lister) listVolumes() {
 			item.Size = new(max(v.RequestedCapacityMinBytes, v.CapacityBytes))
 		}
 		idle := v.State == cluster.VolumeReady && v.Move == nil && v.ClassMove == nil && n != nil && n.Alive()
-		l.note(v.Name, item, n, idle && !isRegistered(v) && !l.usesVolume(v.Name))
+		l.note(v.Name, item, n, idle && !isRegistered(v) && !v.IsBackupTest() && !l.usesVolume(v.Name))
 	}
 }
 

@@ -58,6 +58,7 @@ func RegisterArchives(mux *http.ServeMux, block config.VolumeBackup, restic *Res
 	for route, serve := range map[api.Route]readFunc{
 		api.NodeArchiveList: serveHistory, api.NodeArchiveFind: serveHistory, api.NodeArchiveVerify: serveVerify,
 		api.NodeArchiveRead: serveContent, api.NodeArchiveFiles: serveFiles, api.NodeArchiveExtract: serveExtract,
+		api.NodeArchiveSample: serveSample,
 	} {
 		handle(route, func(ctx context.Context, w http.ResponseWriter, req api.ArchiveRequest) error {
 			at, err := openReader(req.Destination, block, restic)

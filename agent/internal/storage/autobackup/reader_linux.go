@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/filetree"
+	"github.com/cluster/cluster/internal/storage/testrestore"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -26,6 +27,8 @@ type backupReader interface {
 	files(ctx context.Context, req api.ArchiveRequest, progress func(int64)) ([]filetree.File, error)
 	// extract writes the request's path as a tar archive, like volume.ExtractPath.
 	extract(ctx context.Context, req api.ArchiveRequest, to io.Writer, progress func(int64)) (warning string, err error)
+	// sample reads and verifies the backup or a part of it, and needs little disk space.
+	sample(ctx context.Context, req api.ArchiveRequest, progress func(int64)) (testrestore.Sample, error)
 	Close()
 }
 

@@ -23,7 +23,7 @@ func (t directTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return transportFor(cluster.Check{TLSSkipVerify: t.skipVerify}).RoundTrip(r)
 	}
 	ctx := r.Context()
-	conn, err := probeDialer.DialContext(ctx, "tcp", r.URL.Host)
+	conn, err := dial(ctx, "tcp", r.URL.Host)
 	if err != nil {
 		return nil, err
 	}

@@ -49,8 +49,25 @@ func Run(ctx context.Context, c cluster.Check, address string) (status string, c
 // connections.
 var probeDialer = net.Dialer{KeepAlive: -1}
 
+// Dialer opens the connections of a check.
+type Dialer func(ctx context.Context, network, address string) (net.Conn, error)
+
+type dialerKey struct{}
+
+// WithDialer returns a context whose checks open all their connections with d.
+func WithDialer(ctx context.Context, d Dialer) context.Context {
+	return context.WithValue(ctx, dialerKey{}, d)
+}
+
+func dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if d, ok := ctx.Value(dialerKey{}).(Dialer); ok {
+		return d(ctx, network, address)
+	}
+	return probeDialer.DialContext(ctx, network, address)
+}
+
 func probeTCP(ctx context.Context, address string) error {
-	conn, err := probeDialer.DialContext(ctx, "tcp", address)
+	conn, err := dial(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}
@@ -117,7 +134,7 @@ func transportFor(c cluster.Check) *http.Transport {
 }
 
 func newTransport(c cluster.Check) *http.Transport {
-	t := &http.Transport{DisableKeepAlives: true}
+	t := &http.Transport{DisableKeepAlives: true, DialContext: dial}
 	if c.TLSSkipVerify || c.TLSServerName != "" {
 		t.TLSClientConfig = &tls.Config{InsecureSkipVerify: c.TLSSkipVerify, ServerName: c.TLSServerName}
 	}

@@ -10,8 +10,8 @@ import (
 
 // Command returns `cluster backup`.
 func Command(app *cli.App) *cli.Command {
-	return cli.ParentCommand("backup", "schedule, run and restore backups",
-		backupRun(app), backupList(app), backupFiles(app), backupRestore(app),
+	return cli.ParentCommand("backup", "schedule, run, restore and test backups",
+		backupRun(app), backupList(app), backupFiles(app), backupRestore(app), backupTest(app),
 		cli.ParentCommand("destination", "manage the buckets and directories that store backups",
 			destinationAdd(app), destinationList(app), destinationTest(app), destinationRemove(app)),
 		cli.ParentCommand("policy", "manage backup schedules and retention", policySet(app), policyList(app), policyRemove(app)),

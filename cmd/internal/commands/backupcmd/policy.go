@@ -34,6 +34,7 @@ func policySet(app *cli.App) *cli.Command {
 		Example: "cluster backup policy set -destination offsite -cron '0 3 * * *' -time-zone Europe/Berlin\n" +
 			"cluster backup policy set -volume postgres -interval 1h -keep 48\n" +
 			"cluster backup policy set -volume photos -keep-daily 7 -keep-monthly 12 -exclude thumbnails\n" +
+			"cluster backup policy set -destination offsite -test-every 168h\n" +
 			"cluster backup policy set -volume cache -off\n" +
 			"cluster backup policy set -snapshots -destination offsite -passphrase-file passphrase.txt",
 		Flags: append(subjectFlags(),
@@ -49,6 +50,8 @@ func policySet(app *cli.App) *cli.Command {
 			&cli.StringSliceFlag{Name: "exclude",
 				Usage: "leave out the paths that match `PATTERN`, from the volume's root, such as cache or '**/*.log' (repeatable)"},
 			&cli.DurationFlag{Name: "max-pause", Usage: "fail instead of pausing tasks for longer than `DURATION` (default: 30s without space for a copy)"},
+			&cli.DurationFlag{Name: "test-every", Usage: "test a restore of the newest backup every `DURATION`, such as 168h"},
+			&cli.BoolFlag{Name: "test-sample", Usage: "limit those tests to reading the backup, without a restore"},
 			&cli.BoolFlag{Name: "off", Usage: "make no scheduled backups of -volume"},
 			&cli.StringFlag{Name: "passphrase-file",
 				Usage: "encrypt snapshots with the first line of `FILE` (" + cli.EnvPassphrase + "; default: the stored passphrase)"}),
@@ -56,7 +59,8 @@ func policySet(app *cli.App) *cli.Command {
 			p := cluster.BackupPolicy{Off: c.Bool("off"), Destination: c.String("destination"), Interval: c.Duration("interval"),
 				Cron: c.String("cron"), TimeZone: c.String("time-zone"), Keep: c.Int("keep"), KeepFor: c.Duration("keep-for"),
 				KeepDaily: c.Int("keep-daily"), KeepWeekly: c.Int("keep-weekly"), KeepMonthly: c.Int("keep-monthly"),
-				Exclude: cluster.NewExcludePatterns(c.StringSlice("exclude")), MaxPause: c.Duration("max-pause")}
+				Exclude: cluster.NewExcludePatterns(c.StringSlice("exclude")), MaxPause: c.Duration("max-pause"),
+				TestEvery: c.Duration("test-every"), TestSample: c.Bool("test-sample")}
 			switch {
 			case c.IsSet("keep") && p.Keep == 0, c.IsSet("interval") && p.Interval == 0: // the API would use the defaults
 				return errors.New("set backup policy: -keep must be at least 1, and -interval at least 1m")

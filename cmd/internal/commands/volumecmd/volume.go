@@ -153,6 +153,7 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 		list = append(list, cli.Pair{Key: "Access", Value: strings.Join(modes, ", ")})
 	}
 	list = append(list, backupPairs(c, client, v.Volume)...)
+	list = append(list, testRestorePairs(c, v.Volume)...)
 	if v.BackupSchedule != "" {
 		list = append(list, cli.Pair{Key: "Backup Policy", Value: v.BackupSchedule})
 	}

@@ -64,7 +64,7 @@ func DeletedKey() state.Key { return state.MetasKey(metakey.DeletedVolumePrefix)
 // must not displace the record that they were made from.
 func RecordDeletion(sn *state.Snapshot, v *cluster.Volume, projects []string, now time.Time) ([]state.MetaSwap, error) {
 	h := v.History()
-	if p, _ := PolicyOf(sn, v); v.BackupHistory == nil && (v.IsRestoreTarget() || p.Off && v.Backup == nil) {
+	if p, _ := PolicyOf(sn, v); v.IsBackupTest() || v.BackupHistory == nil && (v.IsRestoreTarget() || p.Off && v.Backup == nil) {
 		return nil, nil
 	}
 	if h.Locations = Locations(sn, v); len(h.Locations) == 0 {

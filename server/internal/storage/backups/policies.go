@@ -89,6 +89,8 @@ func SetSnapshotPolicy(sn *state.Snapshot, sealer Sealer, req api.BackupPolicyRe
 			"use a bucket or a directory that is not append-only", req.Policy.Destination)
 	case len(req.Policy.Exclude.List()) > 0:
 		err = cluster.Errorf(cluster.CodeInvalid, "a snapshot has no files to exclude: remove the patterns")
+	case req.Policy.TestEvery != 0:
+		err = cluster.Errorf(cluster.CodeInvalid, "only the backups of volumes can be tested: remove the test interval")
 	case req.Passphrase != "":
 		stored.SealedPassphrase, err = sealer.SealSecret(passphrasePurpose, []byte(req.Passphrase))
 	case stored.SealedPassphrase == nil:
@@ -186,6 +188,13 @@ func Warnings(sn *state.Snapshot, all ...*cluster.Volume) (warnings []string) {
 			if len(p.Exclude.List()) > 0 {
 				effects = append(effects, "the backups of %s still include the excluded paths")
 			}
+			if p.TestEvery > 0 {
+				effects = append(effects, "the test restores of %s fail")
+			}
+		}
+		if d, _ := findDestination(sn, p.Destination); p.TestEvery > 0 && len(d.Recipients) > 0 {
+			warnings = append(warnings, fmt.Sprintf("the backups of %s are encrypted to a public key, so no scheduled test can "+
+				"read them: run `cluster backup test -identity FILE` yourself", describeVolume(v)))
 		}
 		for _, effect := range effects {
 			warnings = append(warnings, fmt.Sprintf(effect+", because node %s runs an older version: "+

@@ -1,0 +1,24 @@
+// This file finds failed test restores.
+
+package problems
+
+import (
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+func (f *finder) findFailedBackupTest(v *cluster.Volume) {
+	tests := v.History().Tests
+	if tests.Failed == nil {
+		return
+	}
+	p, before := volumeProblem(api.ProblemBackupTestFailed, v), "no test has passed"
+	if tests.Passed != nil {
+		before = "a test last passed on " + formatTime(fromNanos(tests.Passed.At))
+	}
+	p.Title, p.Detail = "The test restore of volume "+qualified(v.Namespace, v.Name)+" failed", tests.Failed.Error+"; "+before
+	p.Remedy = "If the backup is damaged, make a new one. If the service cannot run alone, test with -sample. " +
+		"The problem ends when a test passes, and a failed one shows the service's output"
+	p.Command = command("backup test", v.Namespace, v.ID.Short())
+	f.add(v.ID.String(), p)
+}

@@ -1,0 +1,246 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/backupstream"
+	"github.com/cluster/cluster/internal/storage/testrestore"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// testerWorld is a leader whose volume "data" on node a has a backup of 100 bytes. No scheduler runs.
+type testerWorld struct {
+	*testCluster
+	fakeArchives
+	tester Tester
+	stop   func() // ends the term
+
+	applyMu sync.Mutex
+	mu      sync.Mutex
+	knobs   testerKnobs
+	reads   int
+}
+
+type testerKnobs struct {
+	readErr     error
+	full, hangs bool
+}
+
+func newTesterWorld(t *testing.T, knobs testerKnobs) *testerWorld {
+	w := &testerWorld{testCluster: newTestCluster(t), knobs: knobs}
+	w.manager.core = w
+	w.addBackupBlock(nodeA)
+	w.addData()
+	w.tester.Connect(w)
+	w.lead()
+	t.Cleanup(func() { w.stop() })
+	return w
+}
+
+func (w *testerWorld) lead() {
+	ctx, cancel := context.WithCancel(w.t.Context())
+	var term sync.WaitGroup
+	term.Go(func() { checkError(w.t, w.tester.Run(ctx, w.manager), "") })
+	w.stop = func() { cancel(); term.Wait() }
+	synctest.Wait()
+}
+
+func (w *testerWorld) Apply(ctx context.Context, command state.Command) (state.Result, error) {
+	w.applyMu.Lock()
+	defer w.applyMu.Unlock()
+	if ctx.Err() != nil {
+		return state.Result{}, ctx.Err()
+	}
+	return w.testCluster.Apply(ctx, command)
+}
+
+func (w *testerWorld) List(context.Context, cluster.ID, api.ArchiveRequest) ([]api.StoredBackup, error) {
+	return []api.StoredBackup{{Name: "nightly", At: time.Unix(1, 0)}}, nil
+}
+
+func (w *testerWorld) Open(_ context.Context, _ cluster.ID, _ api.Route, _ api.ArchiveRequest) (io.ReadCloser, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.reads++
+	response := httptest.NewRecorder()
+	backupstream.Send(response, func(to io.Writer, _ func(int64)) (string, error) {
+		return "", cmp.Or(w.knobs.readErr, json.NewEncoder(to).Encode(testrestore.Sample{Whole: true, ReadBytes: 100, Space: 100}))
+	})
+	return io.NopCloser(response.Body), nil
+}
+
+func (w *testerWorld) Call(context.Context, cluster.ID, string, string, []byte) (io.ReadCloser, error) {
+	return io.NopCloser(strings.NewReader(map[bool]string{false: `{"Free": 200, "Total": 1000}`, true: `{"Free": 199, "Total": 1000}`}[w.knobs.full])), nil
+}
+
+func (w *testerWorld) Fill(ctx context.Context, _ *cluster.Volume, from io.Reader, _ bool) (string, error) {
+	if w.knobs.hangs {
+		<-ctx.Done()
+	}
+	_, err := io.Copy(io.Discard, from)
+	return "", cmp.Or(ctx.Err(), err)
+}
+
+func (w *testerWorld) data() *cluster.Volume { return w.Snapshot().Volume(cluster.ID{1}) }
+
+func (w *testerWorld) request(v *cluster.Volume, req api.BackupTestRequest) {
+	w.t.Helper()
+	checkError(w.t, w.tester.Request(TestRequest{req, v, testrestore.FindService(w.Snapshot().Jobs("default", ""), v.Name)}), "")
+	synctest.Wait()
+}
+
+func (w *testerWorld) status(id cluster.ID) *api.BackupTest {
+	return w.tester.Status(id, func(api.Capability, *cluster.Job) bool { return true })
+}
+
+func (w *testerWorld) addService() {
+	job, err := cluster.DecodeJob([]byte(`{"ID": "db", "TaskGroups": [{"Name": "db", "Volumes": {"v": {"Type": "host", "Source": "data"}},
+		"Tasks": [{"Name": "db", "Driver": "docker", "Config": {"image": "db"}, "VolumeMounts": [{"Volume": "v", "Destination": "/v"}]}]}]}`))
+	checkError(w.t, err, "")
+	w.mustApply(&state.RegisterJob{Job: job})
+}
+
+func (w *testerWorld) hasTestJob() bool {
+	return slices.ContainsFunc(slices.Collect(w.Snapshot().Jobs("default", "")), (*cluster.Job).IsBackupTest)
+}
+
+func pass(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+func TestResultSaysWhatWasCheckedAndNothingIsLeft(t *testing.T) {
+	for name, c := range map[string]struct {
+		knobs            testerKnobs
+		req              api.BackupTestRequest
+		service, oldNode bool
+		want             string
+		unrecorded       bool
+	}{
+		"no service":      {want: "restored 4 B in 10ms; no service was started"},
+		"sample":          {req: api.BackupTestRequest{Sample: true}, service: true, want: "nothing was restored"},
+		"no space":        {knobs: testerKnobs{full: true}, service: true, want: "nothing was restored; a restore needs 100 B"},
+		"command skipped": {knobs: testerKnobs{full: true}, req: api.BackupTestRequest{Command: []string{"x"}}, service: true, want: "the command was not run"},
+		"damaged":         {knobs: testerKnobs{readErr: errors.New("corrupt")}, want: "read nightly: corrupt"},
+		"stalled":         {knobs: testerKnobs{hangs: true}, want: `timed out in the step "Restoring nightly"`},
+		"not placed":      {service: true, want: "the copy of db failed: it was not placed"},
+		"old node":        {oldNode: true, want: "its node a runs an older version"},
+		"unknown backup":  {req: api.BackupTestRequest{Backup: "typo"}, want: "not found", unrecorded: true},
+		"wrong identity": {knobs: testerKnobs{readErr: cluster.ErrorIdentityRequired.Errorf(cluster.CodeInvalid, "encrypted")},
+			want: "encrypted", unrecorded: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newTesterWorld(t, c.knobs)
+				if c.service {
+					w.addService()
+				}
+				if c.oldNode {
+					w.register(nodeA, "a")
+				}
+				w.request(w.data(), c.req)
+				pass(time.Hour)
+				r := w.status(w.data().ID).Result
+				if got := cmp.Or(r.Error, testrestore.Describe(r)+"; "+strings.Join(r.Notes, "; ")); !strings.Contains(got, c.want) {
+					t.Errorf("result = %q, want %q", got, c.want)
+				}
+				if tests := w.data().History().Tests; (tests.Passed != nil) != (r.Error == "") || (tests.Failed != nil) != (r.Error != "" && !c.unrecorded) {
+					t.Errorf("stored %+v after the error %q", tests, r.Error)
+				}
+				if w.checkVolumes("ready on a"); w.hasTestJob() {
+					t.Error("the test's job is left")
+				}
+			})
+		})
+	}
+}
+
+func TestNextLeaderRemovesAnInterruptedTest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTesterWorld(t, testerKnobs{})
+		w.addService()
+		w.request(w.data(), api.BackupTestRequest{})
+		w.stop()
+		if w.checkVolumes("ready on a, ready on a"); !w.hasTestJob() {
+			t.Fatal("the test has not started its job")
+		}
+		w.markDown(nodeA)
+		w.lead()
+		pass(time.Hour)
+		w.checkVolumes("ready on a, ready on a") // only its node can delete the data
+		w.mustApply(&state.NodeStatus{ID: nodeA, Status: cluster.NodeStatusReady})
+		pass(2 * testRetryInterval)
+		if w.checkVolumes("ready on a"); w.hasTestJob() || w.data().History().Tests.Failed != nil {
+			t.Errorf("the job is left, or the interruption counts as a failure: %+v", w.data().History().Tests)
+		}
+	})
+}
+
+func TestNodeRunsOneTestAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTesterWorld(t, testerKnobs{hangs: true})
+		other := &cluster.Volume{ID: cluster.ID{2}, Namespace: "default", Name: "other", NodeID: nodeA, State: cluster.VolumeReady}
+		w.mustApply(&state.UpsertVolume{Volume: other})
+		w.request(w.data(), api.BackupTestRequest{})
+		w.request(other, api.BackupTestRequest{Sample: true})
+		checkError(t, w.tester.Request(TestRequest{Volume: other}), "in progress")
+		if s := w.status(other.ID); s.Result != nil || w.reads != 1 {
+			t.Errorf("the second test has started: %+v", s)
+		}
+		if pass(time.Hour); w.status(other.ID).Result == nil {
+			t.Error("the second test has not run after the first")
+		}
+	})
+}
+
+func TestFailingScheduledTestBacksOffAcrossLeaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTesterWorld(t, testerKnobs{readErr: errors.New("corrupt")})
+		v := *w.data()
+		v.BackupPolicy = &cluster.BackupPolicy{TestEvery: 24 * time.Hour}
+		v.BackupHistory = &cluster.BackupHistory{Newest: &cluster.VolumeBackup{At: 1}}
+		w.mustApply(&state.UpsertVolume{Volume: &v, Seen: v.ModifyIndex})
+		after := func(d time.Duration, want int) {
+			t.Helper()
+			if pass(d); w.reads != want {
+				t.Fatalf("%d tests have run, want %d: %+v", w.reads, want, w.data().History().Tests.Failed)
+			}
+		}
+		after(time.Minute, 1)
+		w.stop()
+		w.lead()
+		after(6*time.Hour, 3) // after 1 and 3 hours
+		w.mu.Lock()
+		w.knobs.readErr = nil
+		w.mu.Unlock()
+		after(24*time.Hour, 4) // after 7 hours
+		after(time.Hour, 5)
+	})
+}
+
+func TestOutputNeedsTheCapabilityOfItsSource(t *testing.T) {
+	for needs, command := range map[api.Capability][]string{api.ReadLogs: nil, api.AllocExec: {"env"}} {
+		run := &testRun{status: api.BackupTest{Output: "secret"}}
+		run.Command, run.Service = command, &testrestore.Service{}
+		tester := Tester{tests: map[cluster.ID]*testRun{{1}: run}}
+		for _, has := range []api.Capability{api.ReadLogs, api.AllocExec, api.WriteVolume} {
+			got := tester.Status(cluster.ID{1}, func(c api.Capability, _ *cluster.Job) bool { return c == has })
+			if (got.Output != "") != (has == needs) {
+				t.Errorf("with %s, the output after the command %q is %q", has, command, got.Output)
+			}
+		}
+	}
+}
