@@ -31,7 +31,8 @@ type Copy struct {
 func (s *Service) Copy(test, node cluster.ID, restored map[string]string) Copy {
 	job := cluster.DefaultJob(cluster.JobTypeService)
 	job.ID, job.ParentID, job.Namespace = s.Job.BackupTestID(test), s.Job.ID, s.Job.Namespace
-	job.Name, job.NodePool, job.Priority = job.ID, s.Job.NodePool, 1 // it preempts nothing
+	job.Name = s.Job.Name                          // templates find their variables by it
+	job.NodePool, job.Priority = s.Job.NodePool, 1 // it preempts nothing
 	job.Constraints = []cluster.Constraint{{LTarget: "${node.unique.id}", Operand: "=", RTarget: node.String()}}
 	job.Meta = maps.Clone(s.Job.Meta)
 	maps.DeleteFunc(job.Meta, func(key, _ string) bool { // these would make it a part of its project

@@ -58,7 +58,7 @@ func TestCopyReachesNothingOutsideItself(t *testing.T) {
 		has, lacks               string // words in the JSON of the copy
 		omitted, checks          string
 	}{
-		"plain": {has: `"Source":"scratch-1" "Mode":"none" "ParentID":"db" "HealthCheck":"checks"`, lacks: `"Source":"data"`},
+		"plain": {has: `"Source":"scratch-1" "Mode":"none" "ParentID":"db" "Name":"db","Namespace" "HealthCheck":"checks"`, lacks: `"Source":"data"`},
 		"environment and secrets": {
 			task: "env {\nMODE = \"live\"\n}\ntemplate {\ndata = \"secret-text\"\ndestination = \"secrets/x\"\n}",
 			has:  `"MODE":"live" secret-text "ChangeMode":"noop"`},
