@@ -297,7 +297,7 @@ func (r *testRun) fill(ctx context.Context, v *cluster.Volume, source backupSour
 		return 0, err
 	}
 	defer from.Close()
-	warning, err := r.client.Fill(ctx, v, &progressReader{from: from, progress: r.progress}, false)
+	warning, err := r.client.Fill(ctx, v, &progressReader{from: from, progress: r.progress, done: func() {}}, false)
 	if warning != "" {
 		r.note("%s", warning)
 	}
