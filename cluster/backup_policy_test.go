@@ -21,6 +21,8 @@ func TestInvalidBackupPoliciesAreRefused(t *testing.T) {
 		{BackupPolicy{KeepDaily: 7, TimeZone: "Europe/Berlin"}, "<nil>"},
 		{BackupPolicy{KeepDaily: 7, TimeZone: "Mars"}, "not found"},
 		{BackupPolicy{TimeZone: "Europe/Berlin"}, "needs a cron expression"},
+		{BackupPolicy{TestEvery: time.Minute}, "at least 1h"},
+		{BackupPolicy{TestSample: true}, "needs a test interval"},
 		{BackupPolicy{KeepWeekly: -1}, "negative"},
 		{BackupPolicy{KeepMonthly: 1, KeepFor: time.Hour}, "no effect"},
 		{BackupPolicy{Off: true, Exclude: &ExcludePatterns{"cache"}}, "is off"},

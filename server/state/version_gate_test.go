@@ -89,6 +89,7 @@ func TestCalendarRetentionIsUnreadableForOlderServers(t *testing.T) {
 	}{
 		{ofVolume(cluster.BackupPolicy{Keep: 3}), false},
 		{ofVolume(cluster.BackupPolicy{KeepMonthly: 3}), true},
+		{ofVolume(cluster.BackupPolicy{TestEvery: 1}), true},
 		{ofCluster(`{"Volumes": {"Keep": 3}}`), false},
 		{ofCluster(`{"Volumes": {"KeepDaily": 3}}`), true},
 		{ofCluster(`{"Snapshots": {"KeepWeekly": 3}}`), true},

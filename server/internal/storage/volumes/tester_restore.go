@@ -94,7 +94,8 @@ func (r *testRun) run(ctx context.Context, m *Manager) {
 	}
 	r.enter("Cleaning up")
 	m.sweepTests(ctx, r.node)
-	isBadRequest := cluster.ReasonOf(err) == cluster.ErrorIdentityRequired || errors.Is(err, errNothingToTest)
+	isBadRequest := cluster.ReasonOf(err) == cluster.ErrorIdentityRequired ||
+		errors.Is(err, errNothingToTest) || errors.Is(err, errCommandSkipped)
 	if r.scheduled || !isBadRequest {
 		if err := r.record(ctx); err != nil {
 			m.log.Warn("cannot store the result of a backup test", "volume", r.Volume.Name, "err", err)
@@ -146,6 +147,9 @@ func (r *testRun) test(ctx context.Context) error {
 	if err != nil || r.Sample {
 		return err
 	}
+	if slices.ContainsFunc(r.parts, func(p testPart) bool { return p.backup.Dump }) {
+		return r.skipRestore("a test does not load dumps")
+	}
 	if err := r.m.removeTests(ctx, r.node); err != nil {
 		return fmt.Errorf("remove an earlier test: %w", err)
 	}
@@ -154,12 +158,8 @@ func (r *testRun) test(ctx context.Context) error {
 		return fmt.Errorf("check the free space: %w", err)
 	}
 	if needed > space.Usable() {
-		shortage := fmt.Sprintf("a restore needs %s, but node %s can spare only %s", bytesize.Format(needed),
-			r.m.nodeName(r.node), bytesize.Format(space.Usable()))
-		if r.note("%s", shortage); len(r.Command) > 0 {
-			return fmt.Errorf("%s, so the command was not run: free up disk space", shortage)
-		}
-		return nil
+		return r.skipRestore(fmt.Sprintf("a restore needs %s, but node %s can spare only %s", bytesize.Format(needed),
+			r.m.nodeName(r.node), bytesize.Format(space.Usable())))
 	}
 	scratch, err := r.restore(ctx)
 	if err != nil {
@@ -172,8 +172,20 @@ func (r *testRun) test(ctx context.Context) error {
 	return r.runService(ctx, scratch)
 }
 
-// errNothingToTest is a mistake in the request, and so not the volume's problem.
-var errNothingToTest = errors.New("`cluster backup list` lists its backups, and `cluster backup run` makes one")
+// skipRestore ends a test after its sample. It cannot pass if a command was requested.
+func (r *testRun) skipRestore(reason string) error {
+	if len(r.Command) > 0 {
+		return fmt.Errorf("%s, so %w", reason, errCommandSkipped)
+	}
+	r.note("%s", reason)
+	return nil
+}
+
+// These errors concern the request, and so are not the volume's problem.
+var (
+	errNothingToTest  = errors.New("`cluster backup list` lists its backups, and `cluster backup run` makes one")
+	errCommandSkipped = errors.New("the command was not run: correct that, or test without a command")
+)
 
 // findParts finds the requested backup, and those of the service's other volumes from the same time.
 func (r *testRun) findParts(ctx context.Context) error {

@@ -35,8 +35,8 @@ type testerWorld struct {
 }
 
 type testerKnobs struct {
-	readErr     error
-	full, hangs bool
+	readErr           error
+	full, hangs, dump bool
 }
 
 func newTesterWorld(t *testing.T, knobs testerKnobs) *testerWorld {
@@ -68,7 +68,7 @@ func (w *testerWorld) Apply(ctx context.Context, command state.Command) (state.R
 }
 
 func (w *testerWorld) List(context.Context, cluster.ID, api.ArchiveRequest) ([]api.StoredBackup, error) {
-	return []api.StoredBackup{{Name: "nightly", At: time.Unix(1, 0)}}, nil
+	return []api.StoredBackup{{Name: "nightly", At: time.Unix(1, 0), Dump: w.knobs.dump}}, nil
 }
 
 func (w *testerWorld) Open(_ context.Context, _ cluster.ID, _ api.Route, _ api.ArchiveRequest) (io.ReadCloser, error) {
@@ -130,15 +130,17 @@ func TestResultSaysWhatWasCheckedAndNothingIsLeft(t *testing.T) {
 		want             string
 		unrecorded       bool
 	}{
-		"no service":      {want: "restored 4 B in 10ms; no service was started"},
-		"sample":          {req: api.BackupTestRequest{Sample: true}, service: true, want: "nothing was restored"},
-		"no space":        {knobs: testerKnobs{full: true}, service: true, want: "nothing was restored; a restore needs 100 B"},
-		"command skipped": {knobs: testerKnobs{full: true}, req: api.BackupTestRequest{Command: []string{"x"}}, service: true, want: "the command was not run"},
-		"damaged":         {knobs: testerKnobs{readErr: errors.New("corrupt")}, want: "read nightly: corrupt"},
-		"stalled":         {knobs: testerKnobs{hangs: true}, want: `timed out in the step "Restoring nightly"`},
-		"not placed":      {service: true, want: "the copy of db failed: it was not placed"},
-		"old node":        {oldNode: true, want: "its node a runs an older version"},
-		"unknown backup":  {req: api.BackupTestRequest{Backup: "typo"}, want: "not found", unrecorded: true},
+		"no service": {want: "restored 4 B in 10ms; no service was started"},
+		"sample":     {req: api.BackupTestRequest{Sample: true}, service: true, want: "nothing was restored"},
+		"no space":   {knobs: testerKnobs{full: true}, service: true, want: "nothing was restored; a restore needs 100 B"},
+		"command skipped": {knobs: testerKnobs{full: true}, req: api.BackupTestRequest{Command: []string{"x"}}, service: true,
+			want: "the command was not run", unrecorded: true},
+		"dump":           {knobs: testerKnobs{dump: true}, service: true, want: "nothing was restored; a test does not load dumps"},
+		"damaged":        {knobs: testerKnobs{readErr: errors.New("corrupt")}, want: "read nightly: corrupt"},
+		"stalled":        {knobs: testerKnobs{hangs: true}, want: `timed out in the step "Restoring nightly"`},
+		"not placed":     {service: true, want: "the copy of db failed: it was not placed"},
+		"old node":       {oldNode: true, want: "its node a runs an older version"},
+		"unknown backup": {req: api.BackupTestRequest{Backup: "typo"}, want: "not found", unrecorded: true},
 		"wrong identity": {knobs: testerKnobs{readErr: cluster.ErrorIdentityRequired.Errorf(cluster.CodeInvalid, "encrypted")},
 			want: "encrypted", unrecorded: true},
 	} {
