@@ -195,3 +195,11 @@ func TestNodeThatIgnoresCalendarRulesDeletesNothing(t *testing.T) {
 		t.Errorf("warnings = %q, want one about the retention and one about the excluded paths", got)
 	}
 }
+
+func TestOldNodeIsNamedForScheduledTests(t *testing.T) {
+	s, v := newTestState(t, cluster.Volume{}, &cluster.BackupBlock{}, &cluster.BackupPolicy{Destination: "offsite", TestEvery: time.Hour})
+	s.apply(&state.RegisterNode{Node: &cluster.Node{ID: nodeA, Name: "a", Attributes: map[string]string{"backup.policies": "1"}}})
+	if got := strings.Join(Warnings(s.Snapshot(), v), "; "); !strings.Contains(got, "test restores of volume data fail, because node a") {
+		t.Errorf("warnings = %q", got)
+	}
+}

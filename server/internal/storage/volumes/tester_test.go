@@ -94,6 +94,12 @@ func (w *testerWorld) Fill(ctx context.Context, _ *cluster.Volume, from io.Reade
 	return "", cmp.Or(ctx.Err(), err)
 }
 
+func (w *testerWorld) readCount() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.reads
+}
+
 func (w *testerWorld) data() *cluster.Volume { return w.Snapshot().Volume(cluster.ID{1}) }
 
 func (w *testerWorld) request(v *cluster.Volume, req api.BackupTestRequest) {
@@ -199,7 +205,7 @@ func TestNodeRunsOneTestAtATime(t *testing.T) {
 		w.request(w.data(), api.BackupTestRequest{})
 		w.request(other, api.BackupTestRequest{Sample: true})
 		checkError(t, w.tester.Request(TestRequest{Volume: other}), "in progress")
-		if s := w.status(other.ID); s.Result != nil || w.reads != 1 {
+		if s := w.status(other.ID); s.Result != nil || w.readCount() != 1 {
 			t.Errorf("the second test has started: %+v", s)
 		}
 		if pass(time.Hour); w.status(other.ID).Result == nil {
@@ -217,8 +223,8 @@ func TestFailingScheduledTestBacksOffAcrossLeaders(t *testing.T) {
 		w.mustApply(&state.UpsertVolume{Volume: &v, Seen: v.ModifyIndex})
 		after := func(d time.Duration, want int) {
 			t.Helper()
-			if pass(d); w.reads != want {
-				t.Fatalf("%d tests have run, want %d: %+v", w.reads, want, w.data().History().Tests.Failed)
+			if pass(d); w.readCount() != want {
+				t.Fatalf("%d tests have run, want %d: %+v", w.readCount(), want, w.data().History().Tests.Failed)
 			}
 		}
 		after(time.Minute, 1)
