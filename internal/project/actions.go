@@ -9,4 +9,5 @@ var BackupActions = []string{
 	"after-backup",
 	"backup-dump",
 	"backup-load",
+	"backup-test",
 }

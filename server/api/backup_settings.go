@@ -112,6 +112,8 @@ type BackupSettings struct {
 	Volumes      *cluster.BackupPolicy // the default for all volumes
 	Snapshots    *cluster.BackupPolicy // for the cluster state
 	Destinations []string              // the names that a policy can use
+	// Formats are those that a destination can have besides archives. Releases up to 0.4.0 omit them.
+	Formats []string `json:",omitempty"`
 }
 
 // CheckPolicy returns an error if a volume cannot have the policy.
@@ -157,6 +159,11 @@ func (c *Client) Destinations(ctx context.Context) ([]Destination, error) {
 // PutDestination tests a destination, and stores it unless it fails on all nodes. Without replace, it
 // fails if the name exists.
 func (c *Client) PutDestination(ctx context.Context, name string, d DestinationConfig, replace bool) (out []DestinationResult, err error) {
+	if d.Format != "" {
+		if err := c.checkLeaderKnows05(ctx); err != nil {
+			return nil, err
+		}
+	}
 	_, err = c.Put(ctx, DestinationWrite.URL(name), Query{}.with("replace", strconv.FormatBool(replace)), d, &out)
 	return out, explainMissingRoute(err, featureBackupPolicies)
 }
@@ -202,6 +209,24 @@ type BackupPolicyResponse struct {
 }
 
 func (c *Client) putPolicy(ctx context.Context, url string, req BackupPolicyRequest) ([]string, error) {
+	if req.Policy != nil && req.Policy.HasFields05() {
+		if err := c.checkLeaderKnows05(ctx); err != nil {
+			return nil, err
+		}
+	}
 	out, err := put[BackupPolicyResponse](ctx, c, url, Query{}, req)
 	return out.Warnings, explainMissingRoute(err, featureBackupPolicies)
+}
+
+// checkLeaderKnows05 fails for a leader of 0.4.0, which would drop the newer settings, and store the rest.
+// A token that may read no volumes cannot tell.
+func (c *Client) checkLeaderKnows05(ctx context.Context) error {
+	settings, err := c.BackupSettings(ctx, Query{Namespace: cluster.AllNamespaces})
+	switch {
+	case cluster.CodeOf(err) == cluster.CodeForbidden:
+		return nil
+	case err == nil && len(settings.Formats) == 0:
+		return cluster.NeedsUpgrade("the leader runs a version without these backup settings: upgrade all servers first")
+	}
+	return err
 }

@@ -54,7 +54,7 @@ func newSettingsUI(t *testing.T) *testUI {
 			Error: "no such host", Queued: 2, LastDelivery: time.Now()},
 		{Name: "new"}}
 	w.responses["GET "+api.DestinationsList.Path] = []api.Destination{{Name: "nas"}}
-	w.responses["GET "+api.BackupSettingsRead.Path] = api.BackupSettings{Destinations: []string{"nas"},
+	w.responses["GET "+api.BackupSettingsRead.Path] = api.BackupSettings{Destinations: []string{"nas"}, Formats: []string{api.FormatRestic},
 		Volumes: &cluster.BackupPolicy{Destination: "nas", Interval: time.Hour, MaxPause: time.Second}}
 	w.responses["GET "+api.StorageClassesList.Path] = []api.StorageClass{{Name: "local", Default: true},
 		{Name: "nas", Share: &cluster.Share{Type: cluster.SharePath, Path: "/mnt/nas"}}}
@@ -120,7 +120,7 @@ func TestBackupPolicyKeepsSettingsThatTheFormLacks(t *testing.T) {
 
 func TestBackupPolicyFormHasCalendarRulesAndPatterns(t *testing.T) {
 	w := newSettingsUI(t)
-	w.responses["GET "+api.BackupSettingsRead.Path] = api.BackupSettings{Destinations: []string{"nas"},
+	w.responses["GET "+api.BackupSettingsRead.Path] = api.BackupSettings{Destinations: []string{"nas"}, Formats: []string{api.FormatRestic},
 		Volumes: &cluster.BackupPolicy{Destination: "nas", KeepMonthly: 11, Exclude: &cluster.ExcludePatterns{"a,b", "tmp"}}}
 	w.responses["PUT "+api.BackupPolicyWrite.Path] = api.BackupPolicyResponse{}
 	w.expect(w.get(backupsLink.URL+"/policy"), http.StatusOK, `value="11"`, "a,b\ntmp")

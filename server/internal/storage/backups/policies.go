@@ -42,7 +42,7 @@ func Keys() []state.Key {
 // Settings returns the cluster-wide policies, and the names of the destinations.
 func Settings(sn *state.Snapshot) api.BackupSettings {
 	stored := readPolicies(sn)
-	s := api.BackupSettings{Volumes: stored.Volumes, Snapshots: stored.Snapshots, Destinations: []string{}}
+	s := api.BackupSettings{Volumes: stored.Volumes, Snapshots: stored.Snapshots, Destinations: []string{}, Formats: []string{api.FormatRestic}}
 	for _, d := range storedDestinations(sn) {
 		s.Destinations = append(s.Destinations, d.name)
 	}
