@@ -36,6 +36,8 @@ type BackupRequest struct {
 const (
 	// maxBatchSize limits the copies that wait for their upload, in bytes. One file can exceed it.
 	maxBatchSize = 8 << 30
+	// packSpace is about the most that restic keeps in temporary files until it has uploaded them, in bytes.
+	packSpace = 128 << 20
 	// slowPrecopy is the duration after which the changes since its start are also copied before the pause.
 	slowPrecopy = 2 * time.Second
 )
@@ -139,9 +141,10 @@ func (w *backupWriter) copyVolume(ctx context.Context) error {
 	})
 }
 
-// reserve makes space for the copy of a file. A tenth of the free space always stays for the tasks.
+// reserve makes space for the copy of a file. restic can need as much again for a small batch, and a
+// tenth of the free space always stays for the tasks.
 func (w *backupWriter) reserve(ctx context.Context, name string, bytes int64) error {
-	if !w.paused && w.pending > 0 && w.pending+bytes > min(maxBatchSize, w.free/2) {
+	if !w.paused && w.pending > 0 && w.pending+bytes > min(maxBatchSize, w.free/3) {
 		if _, err := w.upload(ctx, tagPartial, partialTime); err != nil {
 			return err
 		}
@@ -149,7 +152,7 @@ func (w *backupWriter) reserve(ctx context.Context, name string, bytes int64) er
 		w.pending = 0
 	}
 	w.pending += bytes
-	if available := freeBytes(w.dir) - w.free/10; bytes > available {
+	if available := freeBytes(w.dir) - w.free/10 - min(w.pending, packSpace); bytes > available {
 		return cluster.Errorf(cluster.CodeRejected, "%.200q has changed, and its temporary copy needs %s, but %s has space for only %s: "+
 			"free up disk space, exclude the file, or use archives", name, bytesize.Format(bytes), w.repository.Dir, bytesize.Format(max(0, available)))
 	}

@@ -122,7 +122,7 @@ func checkDestination(name string, d api.DestinationConfig) error {
 		return errors.New("the location must be s3://BUCKET/PREFIX: set the server with -endpoint")
 	case !IsRemote(d.Location) && !path.IsAbs(d.Location):
 		return errors.New("the location must be s3://BUCKET/PREFIX, or an absolute directory path such as /mnt/backup; " +
-			"with -format restic, it can also start with sftp: or rest:")
+			"with -format restic, it can also be on an SFTP or REST server")
 	case hasS3Settings && !IsRemote(d.Location):
 		return errors.New("a directory has no endpoint, region or credentials: remove them, or use s3://BUCKET/PREFIX")
 	case hasS3Settings:
