@@ -24,6 +24,7 @@ import (
 type backend struct {
 	args, env []string
 	files     []*os.File // in memory, for ssh
+	sshLog    string     // the path of one of them, or ""
 }
 
 func (b *backend) Close() {
@@ -113,11 +114,18 @@ func (b *backend) useSSH(d api.DestinationConfig) error {
 		options = append(options, "UserKnownHostsFile="+file, "GlobalKnownHostsFile=/dev/null",
 			"StrictHostKeyChecking=yes", "UpdateHostKeys=no", "CheckHostIP=no")
 	}
-	b.args = []string{"--option", "sftp.args=-o" + strings.Join(options, " -o")}
-	return nil
+	log, err := b.share("") // restic can lose what ssh prints just before it exits
+	b.args, b.sshLog = []string{"--option", "sftp.args=-E" + log + " -o" + strings.Join(options, " -o")}, log
+	return err
 }
 
-// share returns a path from which ssh can read the text, although it is on no disk.
+// sshMessages returns what ssh has logged, or nil for another backend.
+func (b *backend) sshMessages() []byte {
+	text, _ := os.ReadFile(b.sshLog)
+	return text
+}
+
+// share returns a path of a file with the text that ssh can open, although it is on no disk.
 func (b *backend) share(text string) (string, error) {
 	fd, err := unix.MemfdCreate("ssh", unix.MFD_CLOEXEC)
 	if err != nil {

@@ -156,6 +156,7 @@ func (r *Repository) run(ctx context.Context, in invocation) error {
 	if err == nil {
 		return nil
 	}
+	_, _ = cmd.Stderr.Write(backend.sshMessages()) // it cannot fail
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = errors.New("the destination has not responded in time")
 	} else if ctx.Err() != nil {
