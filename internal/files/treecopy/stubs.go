@@ -68,7 +68,7 @@ func (s *StubMirror) Base() string { return s.base }
 // Reset empties the mirror, so that the next update copies everything.
 func (s *StubMirror) Reset() error {
 	s.base, s.stamps, s.committed, s.copied = "", map[string]Stamp{}, map[string]fileIdentity{}, map[string]bool{}
-	if err := os.Remove(s.indexPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := DiscardStubs(s.dir); err != nil {
 		return err
 	}
 	if err := fstree.RemoveAll(s.to); err != nil {

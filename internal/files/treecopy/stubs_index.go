@@ -5,6 +5,7 @@ package treecopy
 import (
 	"bufio"
 	"encoding/gob"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -46,7 +47,17 @@ func (i storedIdentity) loaded() fileIdentity {
 	return fileIdentity{i.Inode, fileVersion{i.Size, i.Ctime, i.Mode, i.UID, i.GID}}
 }
 
-func (s *StubMirror) indexPath() string { return filepath.Join(s.dir, "index") }
+const indexName = "index"
+
+func (s *StubMirror) indexPath() string { return filepath.Join(s.dir, indexName) }
+
+// DiscardStubs makes the [StubMirror] in dir start empty when it is opened again.
+func DiscardStubs(dir string) error {
+	if err := os.Remove(filepath.Join(dir, indexName)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
 
 func (s *StubMirror) writeIndex() error {
 	file, err := atomicfile.CreateNamed(s.indexPath(), s.indexPath()+".new")

@@ -73,7 +73,7 @@ func (o *Operations) isFailing(id cluster.ID) bool {
 	return o.failing[id]
 }
 
-// noteResult records the result of a backup. Waiting for a starting task is no failure if the whole group
+// noteResult records the result of a backup. Waiting for a starting task is not a failure if the whole group
 // has to wait.
 func (o *Operations) noteResult(id cluster.ID, err error, othersWritten bool) {
 	o.mu.Lock()

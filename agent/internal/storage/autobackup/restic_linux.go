@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/internal/storage/restic"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/bootid"
 	"github.com/cluster/cluster/internal/storage/resticspec"
 	"github.com/cluster/cluster/server/api"
 )
@@ -29,6 +30,15 @@ func OpenRestic(volumesDir string, logger *slog.Logger) *Restic {
 		logger.Warn("cannot remove temporary files of restic; they keep their disk space", "err", err)
 	}
 	return r
+}
+
+// trackCrashes lets the next agent tell whether the host has crashed. The caller runs stop when it exits.
+func (r *Restic) trackCrashes(logger *slog.Logger) (stop func()) {
+	if err := r.dir.MarkRunning(bootid.Current()); err != nil {
+		logger.Warn("cannot update the cache of restic backups; after the next reboot, they read all files", "err", err)
+		return func() {}
+	}
+	return func() { _ = r.dir.MarkStopped() } // if it fails, a reboot counts as a crash
 }
 
 // Attributes returns the node attribute for restic, whose value is "" if it cannot be used.

@@ -126,6 +126,7 @@ func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *vol
 func RunVolumes(ctx context.Context, c VolumeConfig) error {
 	runner := newVolumeBackupRunner(c.Schedule, c.Node)
 	runner.restic = c.Restic
+	defer c.Restic.trackCrashes(c.Logger)()
 	runner.tracker, runner.requests = cmp.Or(c.Tracker, runner.tracker), cmp.Or(c.Operations, runner.requests)
 	send := func(ctx context.Context, req api.SelfVolumeRequest) (*cluster.Volume, error) {
 		return c.API.SelfVolume(ctx, c.Self, req)

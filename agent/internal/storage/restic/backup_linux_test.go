@@ -275,7 +275,7 @@ func TestReflinksNeedNoSpace(t *testing.T) {
 	}
 }
 
-func TestFailedRunsAreNoBackups(t *testing.T) {
+func TestFailedRunsDoNotCountAsBackups(t *testing.T) {
 	for name, c := range map[string]struct{ script, want string }{
 		"stubs are read": {`[[ $* = *--parent* ]] && set -- "$@" --force`, "other files than expected (2read/0skipped instead of 1read/1skipped)"},
 		"exit code 3":    {`[[ $* = *--parent* ]] && { $restic "$@"; exit 3; }`, "exit status 3"},

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/internal/files/treecopy"
 	"github.com/cluster/cluster/internal/testhost"
 )
 
@@ -25,11 +26,8 @@ func cutPower(dir string) error {
 	return unix.IoctlSetPointerInt(int(top.Fd()), shutdown, noLogFlush)
 }
 
-// The repository and the work directory share the disk. The power is cut after the first change of the
-// repository's files, then after the second, and so on.
-func TestPowerCutLosesNoBackup(t *testing.T) {
-	t.Parallel()
-	testhost.Slow(t)
+// mountCrashable mounts an ext4 file system. reboot mounts it again, after cutPower or without it.
+func mountCrashable(t *testing.T) (disk string, reboot func()) {
 	testhost.NeedsNamespaces(t)
 	disk, image := t.TempDir(), t.TempDir()+"/image"
 	shell := func(script string) {
@@ -37,10 +35,44 @@ func TestPowerCutLosesNoBackup(t *testing.T) {
 			t.Fatalf("%s: %v: %s", script, err, out)
 		}
 	}
-	shell(`truncate -s 400M "$0"; mkfs.ext4 -q "$0"; mount -o loop "$0" "$1"`)
+	const mount = `mount -o loop,commit=600 "$0" "$1"`
+	shell(`truncate -s 400M "$0"; mkfs.ext4 -q "$0"; ` + mount)
 	t.Cleanup(func() { _ = unix.Unmount(disk, unix.MNT_DETACH) })
+	return disk, func() { shell(`umount "$1"; ` + mount) }
+}
+
+func TestBackupHasWriteWhoseCtimeWasLostInPowerCut(t *testing.T) {
+	t.Parallel()
+	disk, reboot := mountCrashable(t)
+	v := newTestVolume(t, disk+"/volume", t.TempDir(), t.TempDir())
+	v.write("db", 8192)
+	settle()
+	v.backUp()
+	check(t, v.Dir.MarkStopped())
+	reboot()
+	for _, restart := range []string{"an orderly reboot", "a crash of the agent"} {
+		check(t, v.Dir.MarkRunning("second boot"))
+		if s := v.backUp().Summary; s.FilesUnmodified != 1 {
+			t.Errorf("after %s, the backup has processed %+v, want it to skip the file", restart, s)
+		}
+	}
+	db, err := os.OpenFile(v.dir+"/db", os.O_WRONLY, 0)
+	check(t, err)
+	_, err = db.WriteString("committed")
+	check(t, err, unix.Fdatasync(int(db.Fd())), db.Close(), cutPower(disk))
+	reboot()
+	check(t, v.Dir.MarkRunning("third boot"))
+	v.backUp()
+}
+
+// The repository and the work directory share the disk. The power is cut after the first change of the
+// repository's files, then after the second, and so on.
+func TestPowerCutLosesNoBackup(t *testing.T) {
+	t.Parallel()
+	testhost.Slow(t)
+	disk, reboot := mountCrashable(t)
 	v := newTestVolume(t, t.TempDir(), disk, disk)
-	shell(`sync -f "$1"`)
+	check(t, treecopy.SyncFilesystem(disk))
 	v.write("kept", 1<<20)
 	settle()
 	files := func() []string {
@@ -76,7 +108,7 @@ func TestPowerCutLosesNoBackup(t *testing.T) {
 			if <-done != nil {
 				interrupted[step]++
 			}
-			shell(`umount "$1"; mount -o loop "$0" "$1"`)
+			reboot()
 			if got := v.describe(earlier); got != content {
 				t.Fatalf("after a cut in a %s, the earlier backup has\n%s\nwant\n%s", step, got, content)
 			}

@@ -9,7 +9,9 @@ import (
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // WorkDir is the path of a directory on the file system of the node's volumes, so that copies can be
@@ -20,6 +22,9 @@ type WorkDir string
 const (
 	tempDirName  = "tmp"
 	cacheDirName = "cache"
+	// bootFileName has the host's boot ID while an agent runs, and otherwise stoppedMark.
+	bootFileName = "boot"
+	stoppedMark  = "stopped"
 	// maxCacheSize limits what stays of restic's cache of one repository after a backup or a restore, in bytes.
 	maxCacheSize = 1 << 30
 )
@@ -40,15 +45,56 @@ func (d WorkDir) RemoveTemporary() error {
 	return fstree.RemoveAll(filepath.Join(string(d), tempDirName))
 }
 
-// RemoveCaches removes the directories of the volumes for which unused returns true.
-func (d WorkDir) RemoveCaches(unused func(cluster.ID) bool) (err error) {
+// volumes returns the volumes that have a directory.
+func (d WorkDir) volumes() (ids []cluster.ID) {
 	entries, _ := os.ReadDir(string(d)) // it is missing on most nodes
 	for _, entry := range entries {
-		if id, invalid := cluster.ParseID(entry.Name()); invalid == nil && unused(id) {
+		if id, err := cluster.ParseID(entry.Name()); err == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// RemoveCaches removes the directories of the volumes for which unused returns true.
+func (d WorkDir) RemoveCaches(unused func(cluster.ID) bool) (err error) {
+	for _, id := range d.volumes() {
+		if unused(id) {
 			err = errors.Join(err, fstree.RemoveAll(d.volume(id)))
 		}
 	}
 	return err
+}
+
+// MarkRunning precedes an agent's first backup. If the host has crashed, it makes the next backup of each
+// volume read all files: a write can have reached the disk, but not the file's new ctime.
+func (d WorkDir) MarkRunning(bootID string) (err error) {
+	ids := d.volumes()
+	switch last, _ := os.ReadFile(filepath.Join(string(d), bootFileName)); {
+	case len(last) > 0 && string(last) == bootID:
+		return nil
+	case string(last) != stoppedMark:
+		for _, id := range ids {
+			err = errors.Join(err, treecopy.DiscardStubs(d.volume(id)), atomicfile.SyncDir(d.volume(id)))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return d.mark(bootID)
+}
+
+// MarkStopped records that the agent exits in order, as it does at a host shutdown. It must follow a
+// successful MarkRunning.
+func (d WorkDir) MarkStopped() error { return d.mark(stoppedMark) }
+
+func (d WorkDir) mark(text string) error {
+	path := filepath.Join(string(d), bootFileName)
+	_ = os.Remove(path) // if the write fails, no mark is safer than the old one
+	if err := atomicfile.Write(path, []byte(text), atomicfile.SyncAll); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil // the node has never used restic
 }
 
 // cacheDir returns the volume's cache if the node has one. All other repositories share a cache, which
