@@ -30,7 +30,7 @@ var (
 	NodeArchiveFiles = Route{Method: "PUT", Path: "/v1/client/archive/files", Needs: ActAsServer, Kind: OnNode, Global: true}
 	// NodeArchiveExtract streams a tar archive of Path, in the same frames.
 	NodeArchiveExtract = Route{Method: "PUT", Path: "/v1/client/archive/extract", Needs: ActAsServer, Kind: OnNode, Global: true}
-	// NodeResticVolumes returns the IDs of the volumes with Volume's name and namespace that have a
+	// NodeResticVolumes returns a ResticVolume for each volume with Volume's name and namespace that has a
 	// repository in a restic destination, oldest first.
 	NodeResticVolumes = Route{Method: "PUT", Path: "/v1/client/archive/restic-volumes", Needs: ActAsServer, Kind: OnNode, Global: true}
 )
@@ -55,6 +55,15 @@ type ArchiveRequest struct {
 	ByName bool `json:",omitempty"`
 	// Operator also allows backups that do not record that this cluster made them.
 	Operator bool `json:",omitempty"`
+	// Replacements are volumes that have replaced Volume or a predecessor, but that the servers have
+	// forgotten in the restore of a snapshot. Only restic needs them.
+	Replacements []ResticVolume `json:",omitempty"`
+}
+
+// ResticVolume is a volume that has a repository in a restic destination.
+type ResticVolume struct {
+	ID       cluster.ID
+	Replaces []cluster.ID `json:",omitempty"` // its predecessors
 }
 
 // BackupAssignments has an entry for each volume that a node holds, by volume ID.

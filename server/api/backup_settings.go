@@ -51,6 +51,9 @@ type DestinationSettings struct {
 // FormatRestic is the format of a destination that has a restic repository for each volume.
 const FormatRestic = "restic"
 
+// IsRestic reports whether the destination has that format. It is false for nil.
+func (d *DestinationConfig) IsRestic() bool { return d != nil && d.Format == FormatRestic }
+
 // DescribeFormat returns the format for display.
 func (d DestinationSettings) DescribeFormat() string {
 	switch {

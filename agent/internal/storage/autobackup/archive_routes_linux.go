@@ -37,22 +37,22 @@ func RegisterArchives(mux *http.ServeMux, block config.VolumeBackup, restic *Res
 		})
 	}
 	handle(api.NodeArchiveTest, func(ctx context.Context, _ http.ResponseWriter, req api.ArchiveRequest) error {
-		if isRestic(req.Destination) {
+		if req.Destination.IsRestic() {
 			return restic.test(ctx, *req.Destination)
 		}
 		return testDestination(ctx, req.Destination, block)
 	})
 	handle(api.NodeResticVolumes, func(ctx context.Context, w http.ResponseWriter, req api.ArchiveRequest) error {
-		if !isRestic(req.Destination) {
+		if !req.Destination.IsRestic() {
 			return cluster.Errorf(cluster.CodeInvalid, "read request: it has no restic destination")
 		}
 		ctx, cancel := context.WithTimeout(ctx, listTimeoutOf(req.Destination))
 		defer cancel()
-		ids, err := restic.repository(*req.Destination, req.Volume, cluster.ID{}).FindVolumes(ctx, req.Volume.Namespace, req.Volume.Name)
+		found, err := restic.repository(*req.Destination, req.Volume, cluster.ID{}).FindVolumes(ctx, req.Volume.Namespace, req.Volume.Name)
 		if err != nil {
 			return err
 		}
-		return json.NewEncoder(w).Encode(ids)
+		return json.NewEncoder(w).Encode(found)
 	})
 	type readFunc func(context.Context, http.ResponseWriter, backupReader, api.ArchiveRequest) error
 	for route, serve := range map[api.Route]readFunc{
@@ -120,7 +120,7 @@ func serveExtract(ctx context.Context, w http.ResponseWriter, at backupReader, r
 }
 
 func serveContent(ctx context.Context, w http.ResponseWriter, at backupReader, req api.ArchiveRequest) error {
-	if isRestic(req.Destination) {
+	if req.Destination.IsRestic() {
 		backupstream.Send(w, func(to io.Writer, progress func(int64)) (string, error) {
 			from, err := at.open(ctx, req, progress)
 			if err == nil {

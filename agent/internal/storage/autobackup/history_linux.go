@@ -1,8 +1,8 @@
 // This file decides which files of a destination belong to a volume's history.
 //
 // The replacement of a lost volume has a new ID, and so its backups have other names. The servers
-// know its predecessors. A marker file in the destination links them too, for a cluster that is
-// restored from a snapshot from before the replacement.
+// know its predecessors. A marker file in the destination, or a tag in restic's index, links them too,
+// for a cluster that is restored from a snapshot from before the replacement.
 
 package autobackup
 

@@ -68,7 +68,7 @@ func openBlock(block config.VolumeBackup) (*archive.Archive, error) {
 
 // backupName returns the name of a backup that starts at the given time.
 func (p volumePlan) backupName(v cluster.Volume, at time.Time) string {
-	if isRestic(&p.destination) {
+	if p.destination.IsRestic() {
 		return resticBackupName(v.Name, v.ID, at, p.dump)
 	}
 	name := baseName(v.Name, v.ID, at, p.dump) + archiveSuffix

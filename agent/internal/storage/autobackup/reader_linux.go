@@ -35,7 +35,7 @@ type backupReader interface {
 // openReader returns the reader for a destination's format. nil selects the node's backup block. It makes
 // no requests.
 func openReader(d *api.DestinationConfig, block config.VolumeBackup, r *Restic) (backupReader, error) {
-	if isRestic(d) {
+	if d.IsRestic() {
 		return resticReader{r, *d}, nil
 	}
 	at, err := openArchive(d, block)

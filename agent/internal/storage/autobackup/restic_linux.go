@@ -47,11 +47,9 @@ func (r *Restic) Attributes(ctx context.Context) map[string]string {
 	return map[string]string{resticspec.Attribute: version}
 }
 
-func isRestic(d *api.DestinationConfig) bool { return d != nil && d.Format == api.FormatRestic }
-
 // listTimeoutOf returns the limit of a listing for the leader. restic reads a file for each snapshot.
 func listTimeoutOf(d *api.DestinationConfig) time.Duration {
-	if isRestic(d) {
+	if d.IsRestic() {
 		return resticspec.ListTimeout
 	}
 	return listTimeout
@@ -86,10 +84,10 @@ func describeSnapshot(volume string, id cluster.ID, s restic.Snapshot) archive.B
 func (runner *volumeBackupRunner) removeResticCaches(ctx context.Context) error {
 	current := sync.OnceValues(func() (api.BackupAssignments, error) { return runner.assignments.refresh(ctx) })
 	return runner.restic.dir.RemoveCaches(func(id cluster.ID) bool {
-		if isRestic(runner.assignments.cached()[id].Destination) && len(runner.node.Volumes()) > 0 { // run has just fetched them
+		if runner.assignments.cached()[id].Destination.IsRestic() && len(runner.node.Volumes()) > 0 { // run has just fetched them
 			return false
 		}
 		all, err := current()
-		return err == nil && all[id].Error == "" && !isRestic(all[id].Destination) && !runner.requests.latestState(id).Running()
+		return err == nil && all[id].Error == "" && !all[id].Destination.IsRestic() && !runner.requests.latestState(id).Running()
 	})
 }

@@ -38,37 +38,53 @@ type storedSnapshot struct {
 // Close implements backupReader.
 func (resticReader) Close() {}
 
-// list returns the backups of the request's volume and its predecessors, newest first. With a backup's
+// list returns the backups that can be restored into the request's volume, newest first. With a backup's
 // name, it reads only the repository that can have that.
 func (r resticReader) list(ctx context.Context, req api.ArchiveRequest) ([]storedSnapshot, error) {
 	v := req.Volume
-	lives := append(slices.Clone(v.History().Predecessors), cluster.VolumePredecessor{ID: v.ID, ReplaceTime: 1<<63 - 1})
-	found, errs := make([][]storedSnapshot, len(lives)), make([]error, len(lives))
+	ids, markers := []cluster.ID{v.ID}, []string{}
+	for _, p := range v.History().Predecessors {
+		ids = append(ids, p.ID)
+	}
+	for _, replacement := range req.Replacements {
+		ids = append(ids, replacement.ID)
+		for _, id := range replacement.Replaces {
+			markers = append(markers, markerName(v.Name, replacement.ID.Short(), id.Short()))
+		}
+	}
+	found, errs := make([][]storedSnapshot, len(ids)), make([]error, len(ids))
 	var listings errgroup.Group
 	listings.SetLimit(4)
-	for i, life := range lives {
-		if req.ByName || req.Backup != "" && !strings.HasPrefix(req.Backup, v.Name+"-"+life.ID.Short()+"-") {
+	for i, id := range ids {
+		if req.ByName || req.Backup != "" && !strings.HasPrefix(req.Backup, v.Name+"-"+id.Short()+"-") {
 			continue
 		}
 		listings.Go(func() error {
-			repository := r.repository(r.destination, v, life.ID)
+			repository := r.repository(r.destination, v, id)
 			l, err := repository.List(ctx)
 			for _, s := range restic.Backups(l.Snapshots) {
-				if b := describeSnapshot(v.Name, life.ID, s); madeOf(b, life) {
-					found[i] = append(found[i], storedSnapshot{b, repository, s})
-				}
+				found[i] = append(found[i], storedSnapshot{describeSnapshot(v.Name, id, s), repository, s})
 			}
 			errs[i] = err
 			return nil
 		})
 	}
 	_ = listings.Wait()
-	all, err := slices.Concat(found...), errs[len(errs)-1]
-	if len(all) == 0 { // otherwise a damaged predecessor would hide the volume's own backups
-		err = cmp.Or(errs...)
+	var named []archive.Backup
+	byName := map[string]storedSnapshot{}
+	for _, b := range slices.Concat(found...) {
+		named, byName[b.Name] = append(named, b.Backup), b
+	}
+	var all []storedSnapshot
+	for _, b := range selectHistory(named, markers, v, req.Epoch) {
+		all = append(all, byName[b.Name])
+	}
+	if len(all) == 0 {
+		return nil, cmp.Or(errs...)
 	}
 	slices.SortFunc(all, func(a, b storedSnapshot) int { return b.At.Compare(a.At) })
-	return all, err
+	// A damaged predecessor must not hide the later backups.
+	return all, cmp.Or(append(errs[len(ids)-len(req.Replacements):], errs[0])...)
 }
 
 func (r resticReader) history(ctx context.Context, req api.ArchiveRequest) ([]api.StoredBackup, error) {

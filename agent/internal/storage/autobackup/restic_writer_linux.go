@@ -44,6 +44,7 @@ func newResticWriter(p volumePlan, v cluster.Volume, node volumeSource, r *Resti
 	w := &resticWriter{volume: v, node: node, own: &listedRepository{Repository: r.repository(p.destination, v, v.ID)}}
 	for _, from := range p.predecessors {
 		w.predecessors = append(w.predecessors, &listedRepository{Repository: r.repository(p.destination, v, from.ID)})
+		w.own.Replaces = append(w.own.Replaces, from.ID)
 	}
 	return w
 }

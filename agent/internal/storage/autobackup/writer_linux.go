@@ -35,7 +35,7 @@ func (p volumePlan) writer(v cluster.Volume, node volumeSource, r *Restic) (_ ba
 		err = cluster.Errorf(cluster.CodeRejected, "%s", p.err)
 	case p.block != nil:
 		w.Archive, err = openBlock(*p.block)
-	case isRestic(&p.destination):
+	case p.destination.IsRestic():
 		return newResticWriter(p, v, node, r), nil
 	default:
 		w.Archive, err = archive.Open(p.destination.Location, p.destination.Setting)

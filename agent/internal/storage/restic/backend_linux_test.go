@@ -103,7 +103,7 @@ func TestIndexChecksThePasswordAndFindsVolumes(t *testing.T) {
 	v.write("a", 100)
 	v.backUp()
 	for namespace, want := range map[string]int{"shop": 1, "blog": 0} {
-		if ids, err := v.FindVolumes(t.Context(), namespace, "data[0]"); err != nil || len(ids) != want || want == 1 && ids[0] != v.Volume {
+		if ids, err := v.FindVolumes(t.Context(), namespace, "data[0]"); err != nil || len(ids) != want || want == 1 && ids[0].ID != v.Volume {
 			t.Errorf("the volumes in namespace %s are %v, %v; want %d", namespace, ids, err, want)
 		}
 	}

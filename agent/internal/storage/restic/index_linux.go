@@ -6,15 +6,18 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/resticspec"
+	"github.com/cluster/cluster/server/api"
 )
 
 // The tags of the snapshots in the index.
 const (
 	tagRepository = "repository="
 	tagVolume     = "volume="
+	tagReplaces   = "replaces=" // one for each predecessor
 )
 
 // index returns the index of r's destination.
@@ -41,10 +44,13 @@ func (r *Repository) TestDestination(ctx context.Context) error {
 
 // register adds the repository to the index. That precedes its creation, so that a crash cannot leave it out.
 func (r *Repository) register(ctx context.Context) error {
+	args := []string{"backup", "--stdin", "--force", "--tag", tagVolume + r.Volume.String(), "--tag", tagRepository + r.Name}
+	for _, id := range r.Replaces {
+		args = append(args, "--tag", tagReplaces+id.String())
+	}
 	err := r.index().createIfMissing(ctx)
 	if err == nil {
-		err = r.index().runLocked(ctx, invocation{stdin: r.Name + "\n",
-			args: []string{"backup", "--stdin", "--force", "--tag", tagVolume + r.Volume.String(), "--tag", tagRepository + r.Name}})
+		err = r.index().runLocked(ctx, invocation{args: args, stdin: r.Name + "\n"})
 	}
 	if err != nil {
 		return fmt.Errorf("add the repository to %s: %w", r.index().Location(), err)
@@ -54,14 +60,25 @@ func (r *Repository) register(ctx context.Context) error {
 
 // FindVolumes returns the volumes with that name that have a repository in r's destination, oldest first.
 // It does not use r itself.
-func (r *Repository) FindVolumes(ctx context.Context, namespace, name string) (ids []cluster.ID, err error) {
+func (r *Repository) FindVolumes(ctx context.Context, namespace, name string) (found []api.ResticVolume, err error) {
 	l, err := r.index().List(ctx)
 	slices.SortStableFunc(l.Snapshots, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
 	for _, s := range l.Snapshots {
 		id, invalid := cluster.ParseID(s.tag(tagVolume))
-		if invalid == nil && s.tag(tagRepository) == resticspec.Repository(namespace, name, id) && !slices.Contains(ids, id) {
+		repeated := slices.ContainsFunc(found, func(v api.ResticVolume) bool { return v.ID == id })
+		if invalid == nil && s.tag(tagRepository) == resticspec.Repository(namespace, name, id) && !repeated {
+			found = append(found, api.ResticVolume{ID: id, Replaces: s.replaced()})
+		}
+	}
+	return found, err
+}
+
+func (s Snapshot) replaced() (ids []cluster.ID) {
+	for _, tag := range s.Tags {
+		value, ok := strings.CutPrefix(tag, tagReplaces)
+		if id, err := cluster.ParseID(value); ok && err == nil {
 			ids = append(ids, id)
 		}
 	}
-	return ids, err
+	return ids
 }

@@ -21,6 +21,8 @@ type Repository struct {
 	Destination api.DestinationConfig
 	Name        string
 	Volume      cluster.ID // whose repository it is; zero for the index
+	// Replaces are the volume's predecessors. The first backup records them in the index.
+	Replaces []cluster.ID
 }
 
 const (

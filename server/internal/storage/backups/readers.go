@@ -25,11 +25,16 @@ type Reader struct {
 	Archives    bool       // it reads archives, whatever the destination's format
 }
 
-// Request returns the request that makes the reader's node access the volume's backups.
-func (r Reader) Request(sn *state.Snapshot, sealer Sealer, v *cluster.Volume) (req api.ArchiveRequest, err error) {
-	req.Volume, req.Epoch, req.Cluster = *v, Epoch(sn), ClusterID(sn)
+// Request returns the request that makes the reader's node access the backups of the volume and of its
+// forgotten replacements.
+func (r Reader) Request(sn *state.Snapshot, sealer Sealer, v *cluster.Volume, replacements ...api.ResticVolume) (req api.ArchiveRequest, err error) {
+	req.Volume, req.Epoch, req.Cluster, req.Replacements = *v, Epoch(sn), ClusterID(sn), replacements
 	if r.Destination != "" {
-		req.Destination, err = OpenDestination(sn, sealer, r.Destination, resticspec.Repositories(v)...)
+		repositories := resticspec.Repositories(v)
+		for _, other := range replacements {
+			repositories = append(repositories, resticspec.Repository(v.Namespace, v.Name, other.ID))
+		}
+		req.Destination, err = OpenDestination(sn, sealer, r.Destination, repositories...)
 		if err == nil && r.Archives {
 			req.Destination.Format, req.Destination.RepositoryPasswords = "", nil
 		}

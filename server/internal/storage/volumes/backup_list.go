@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/internal/storage/replicas"
@@ -47,6 +48,7 @@ type listing struct {
 	reader  backups.Reader
 	request api.ArchiveRequest
 	found   []api.StoredBackup
+	warning string // why found may be incomplete
 	err     error
 }
 
@@ -65,9 +67,12 @@ func (s Search) list(ctx context.Context, sn *state.Snapshot, v *cluster.Volume,
 			all = append(all, l)
 			requests.Go(func() {
 				if l.request, l.err = reader.Request(sn, s.Client, v); l.err == nil {
-					l.request.ByName, l.request.Operator = v.ID.IsZero(), s.Operator
 					ctx, cancel := context.WithTimeout(ctx, listTimeoutOf(l.request))
 					defer cancel()
+					if err := s.addReplacements(ctx, sn, l, v); err != nil {
+						l.warning = fmt.Sprintf("if the volume was replaced after the restored snapshot, newer backups are not listed: %v", err)
+					}
+					l.request.ByName, l.request.Operator = v.ID.IsZero(), s.Operator
 					l.found, l.err = s.Client.List(ctx, reader.Node, l.request)
 				}
 				l.err = onNode(sn, reader.Node, l.err)
@@ -134,6 +139,8 @@ func mergeListings(stored *api.StoredBackups, listings []*listing) {
 	for _, l := range listings {
 		if !settled[l.reader.Location] {
 			settled[l.reader.Location], failures = true, append(failures, l.err.Error())
+		} else if l.err == nil && l.warning != "" {
+			failures = lists.AppendUnique(failures, l.warning)
 		}
 	}
 	if len(stored.Backups) == 0 {
