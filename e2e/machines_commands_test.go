@@ -70,6 +70,7 @@ var machineActions = map[string]struct {
 	"thaw":       {1, (*multiHostEnv).thaw},
 	"damage":     {4, (*multiHostEnv).damage},
 	"ext4":       {2, (*multiHostEnv).ext4},
+	"xfs":        {2, (*multiHostEnv).xfs},
 	"faildisk":   {2, (*multiHostEnv).failDisk},
 	"resumedisk": {1, (*multiHostEnv).resumeDisk},
 	"flood":      {2, (*multiHostEnv).flood},

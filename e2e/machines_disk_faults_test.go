@@ -7,14 +7,16 @@ import (
 	"github.com/cluster/cluster/e2e/fleet"
 )
 
-// ext4 mounts a new disk.
-func (e *multiHostEnv) ext4(args []string) error {
+func (e *multiHostEnv) ext4(args []string) error { return e.mountDisk(fleet.NewDisk, args) }
+func (e *multiHostEnv) xfs(args []string) error  { return e.mountDisk(fleet.NewXFSDisk, args) }
+
+func (e *multiHostEnv) mountDisk(create func(dir, image string, mib int) (*fleet.Disk, error), args []string) error {
 	mib, err := strconv.Atoi(args[1])
 	if err != nil {
 		return err
 	}
 	dir := e.ts.MkAbs(args[0])
-	e.loopDisks[dir], err = fleet.NewDisk(dir, dir+".img", mib)
+	e.loopDisks[dir], err = create(dir, dir+".img", mib)
 	return err
 }
 

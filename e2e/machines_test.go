@@ -80,6 +80,7 @@ var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long partit
 //	fill NODE…, free NODE…      fills those disks; frees the space again
 //	freeze NODE…, thaw NODE…    makes them read-only while the host is off; undoes that
 //	ext4 DIR MIB                mounts a new disk, such as NODE/data before its agent starts
+//	xfs DIR MIB                 likewise, with XFS
 //	faildisk DIR FAULT          makes that disk hung, read-only or dead while it is in use
 //	resumedisk DIR              ends a hang; poweroff cannot end processes before that
 //	damage NODE HOW RE PROBE    for each kind of state file: powers off; applies empty, truncate

@@ -12,11 +12,16 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// variants are the other builds of this tree. Each is linked once, when a script first needs it.
-// That takes seconds of CPU, so add a variant only if no existing one will do.
+// variants are the other builds and programs of this tree. Each is linked once, when a script first needs
+// it. That takes seconds of CPU, so add a variant only if no existing one will do.
 var variants = map[string]func() (path string, err error){
 	"9.9.9":      linkOnce("newer", ""),
 	"clock-skew": linkOnce("clock-skew", "-X github.com/cluster/cluster/server.skew=17520h"),
+	"mapwriter": sync.OnceValues(func() (string, error) {
+		path := filepath.Join(binaries.dir, "mapwriter")
+		_, err := runInRepository("env", "CGO_ENABLED=0", "go", "build", "-buildvcs=false", "-o", path, "./e2e/internal/cmd/mapwriter")
+		return path, err
+	}),
 }
 
 // linkOnce returns a function that builds this tree as version 9.9.9, with further linker flags.
@@ -31,7 +36,7 @@ func linkOnce(name, ldflags string) func() (string, error) {
 
 // cmdBuild copies a variant of this tree, or the binary of a release, to a file.
 func cmdBuild(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, !neg && len(args) == 2, "build FILE 9.9.9|clock-skew|RELEASE")
+	usage(ts, !neg && len(args) == 2, "build FILE 9.9.9|clock-skew|mapwriter|RELEASE")
 	binary, isVariant := variants[args[1]]
 	if !isVariant {
 		binary = release(args[1]).binary

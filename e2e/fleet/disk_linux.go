@@ -18,12 +18,12 @@ const (
 	shutdownWithoutFlush   = 2
 )
 
-// Disk is an ext4 file system on a loop device, which is detached when it is unmounted.
-type Disk struct{ dir, image string }
+// Disk is a file system on a loop device, which is detached when it is unmounted.
+type Disk struct{ dir, image, options string }
 
-// NewDisk creates a file system in the sparse file image, and mounts it at dir.
+// NewDisk creates an ext4 file system in the sparse file image, and mounts it at dir.
 func NewDisk(dir, image string, mib int) (*Disk, error) {
-	d := &Disk{dir, image}
+	d := &Disk{dir, image, "errors=remount-ro"}
 	if err := d.shell(`mkdir -p "$1" && truncate -s "$3"M "$2" && mkfs.ext4 -q -m0 "$2"`, strconv.Itoa(mib)); err != nil {
 		return nil, err
 	}
@@ -33,10 +33,19 @@ func NewDisk(dir, image string, mib int) (*Disk, error) {
 	return d, os.Remove(filepath.Join(dir, "lost+found"))
 }
 
+// NewXFSDisk is like NewDisk for XFS with reflinks, which needs at least 300 MiB. It does not support Abort.
+func NewXFSDisk(dir, image string, mib int) (*Disk, error) {
+	d := &Disk{dir, image, "defaults"}
+	if err := d.shell(`mkdir -p "$1" && truncate -s "$3"M "$2" && mkfs.xfs -q -m reflink=1 "$2"`, strconv.Itoa(mib)); err != nil {
+		return nil, err
+	}
+	return d, d.mount()
+}
+
 // mount uses a new loop device, because the kernel may not yet have released the previous one.
 func (d *Disk) mount() error {
 	return d.shell(`device=$(losetup --find --show "$2") && trap 'losetup --detach "$device"' EXIT &&
-		mount -o errors=remount-ro "$device" "$1"`)
+		mount -o "$3" "$device" "$1"`, d.options)
 }
 
 // shell runs a script whose first arguments are the mount point and the image.
