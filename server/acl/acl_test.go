@@ -40,6 +40,8 @@ func TestPolicyEvaluation(t *testing.T) {
 			"", "list-jobs shop -\nnode:read - -\nnamespace:read shop -"},
 		{"one job and its launches", []string{`{"namespace": {"shop": {"job": {"web*": {"policy": "write"}}}}}`},
 			"submit-job shop web\nsubmit-job shop web-2\nread-logs shop web/dispatch-1766-aa\nread-job shop web/periodic-1766", "submit-job shop db\nread-job shop -\nsubmit-job default web"},
+		{"a denied job's copy in a test restore", []string{`{"namespace": {"shop": {"policy": "write", "job": {"vault": {"policy": "deny"}}}}}`},
+			"alloc-exec shop web/backup-test-8d3c1f7a", "alloc-exec shop vault/backup-test-8d3c1f7a"},
 		{"all jobs but one", []string{`namespace "shop" {
 				policy = "write"
 				job "vault" { policy = "deny" }

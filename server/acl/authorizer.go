@@ -201,7 +201,7 @@ func bestMatch(list []scope, name string) *scope {
 // parentJobID returns the parent's ID for a child job, and otherwise id. Permissions on a job
 // extend to its children.
 func parentJobID(id string) string {
-	for _, mark := range []string{"/dispatch-", "/periodic-"} {
+	for _, mark := range []string{"/dispatch-", "/periodic-", "/backup-test-"} {
 		if i := strings.LastIndex(id, mark); i > 0 {
 			return id[:i]
 		}
