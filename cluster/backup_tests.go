@@ -10,7 +10,8 @@ import (
 // BackupTests is the state of a volume's test restores.
 type BackupTests struct {
 	Passed *BackupTestResult `json:",omitempty"` // the latest test that passed
-	// Failed is the latest test that failed. It is cleared when the same or a later backup passes.
+	// Failed is the latest test that failed. It is cleared when the same or a later backup passes,
+	// except by a full test that could only read the backup, if the failure came after that step.
 	Failed *BackupTestResult `json:",omitempty"`
 	// Attempts counts the scheduled tests that were started since one passed. AttemptTime is the start of
 	// the last, in unix nanoseconds.
@@ -37,7 +38,7 @@ type BackupTestResult struct {
 	BackupAt int64         `json:",omitempty"` // unix nanoseconds
 	Error    string        `json:",omitempty"` // "" if it passed
 
-	Scope       BackupTestScope `json:",omitempty"` // of the last step that succeeded
+	Scope       BackupTestScope `json:",omitempty"` // of the last step that succeeded, or else of the previous failure
 	Volumes     []string        `json:",omitempty"` // the names of the volumes that were tested together
 	Files       int             `json:",omitempty"` // in their backups
 	SampleFiles int             `json:",omitempty"` // those that were read, with TestedSample

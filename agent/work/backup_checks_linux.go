@@ -88,6 +88,9 @@ func (c *backupChecker) check(ctx context.Context, checks testrestore.Checks) er
 			return err
 		}
 	}
+	if checks.HealthOnly {
+		return c.checkRunning()
+	}
 	for _, t := range c.run.record().group().Tasks {
 		if t.IsLongRunning() && t.Action(testrestore.Action) != nil {
 			if err := c.runCommand(ctx, "action "+testrestore.Action+" of task "+t.Name, t.Name, execRequest{action: testrestore.Action}); err != nil {

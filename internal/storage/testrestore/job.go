@@ -70,6 +70,11 @@ func (s *Service) Copy(test, node cluster.ID, restored map[string]string) Copy {
 	return c
 }
 
+// IsCopyOn reports whether the job is from Copy, for that node.
+func IsCopyOn(job *cluster.Job, node cluster.ID) bool {
+	return job.IsBackupTest() && slices.ContainsFunc(job.Constraints, func(c cluster.Constraint) bool { return c.RTarget == node.String() })
+}
+
 func copyTask(g *cluster.TaskGroup, t *cluster.Task) (task cluster.Task, omitted []string) {
 	task = cluster.DefaultTask(g)
 	task.Name, task.Driver, task.User, task.Env, task.Meta = t.Name, t.Driver, t.User, t.Env, t.Meta
@@ -83,9 +88,7 @@ func copyTask(g *cluster.TaskGroup, t *cluster.Task) (task cluster.Task, omitted
 		template.ChangeMode, template.ChangeSignal, template.ChangeScript = "noop", "", nil
 		task.Templates = append(task.Templates, template)
 	}
-	if action := t.Action(Action); action != nil {
-		task.Actions = []cluster.Action{*action}
-	}
+	task.Actions = slices.DeleteFunc(slices.Clone(t.Actions), func(a cluster.Action) bool { return a.Name != Action && a.Name != LoadAction })
 	if task.Config, omitted = isolateConfig(t.Config); len(t.Resources.Devices) > 0 {
 		omitted = append(omitted, "devices")
 	}

@@ -95,8 +95,9 @@ func TestCopyReachesNothingOutsideItself(t *testing.T) {
 				task("upload", "docker", "lifecycle {\nhook = \"poststop\"\n}\n"+mount("v")),
 			task: mount("conf"), has: `"configure"`, lacks: "proxy raw_exec upload", omitted: "task proxy, task host, task upload"},
 		"actions": {
-			task: "action \"before-backup\" {\ncommand = \"flush\"\n}\naction \"backup-test\" {\ncommand = \"verify\"\n}",
-			has:  "verify", lacks: "flush"},
+			task: "action \"before-backup\" {\ncommand = \"flush\"\n}\naction \"backup-test\" {\ncommand = \"verify\"\n}\n" +
+				"action \"backup-load\" {\ncommand = \"psql\"\n}",
+			has: "verify psql", lacks: "flush"},
 		"replicas": {group: "count = 3\nscaling {\nmax = 5\n}", has: `"Count":1 "Scaling":null`},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -142,8 +143,11 @@ func TestServiceThatWritesAndRunsIsPreferred(t *testing.T) {
 		variant("reader", func(_ *cluster.Job, g *cluster.TaskGroup) { g.Volumes["v"].ReadOnly = true }),
 		variant("stopped", func(j *cluster.Job, _ *cluster.TaskGroup) { j.Stop = true }),
 		variant("writer", func(*cluster.Job, *cluster.TaskGroup) {}),
+		variant("loader", func(_ *cluster.Job, g *cluster.TaskGroup) {
+			g.Tasks[0].Actions = []cluster.Action{{Name: "backup-load"}}
+		}),
 	}
-	for i, want := range []string{"", "", "", "", "reader", "stopped", "writer"} {
+	for i, want := range []string{"", "", "", "", "reader", "stopped", "writer", "loader"} {
 		got := ""
 		if s := FindService(slices.Values(jobs[:i+1]), "data"); s != nil {
 			got = s.Job.ID

@@ -11,6 +11,9 @@ import (
 // Action is the name of the task action that every test runs once the task is healthy.
 const Action = "backup-test"
 
+// LoadAction is the name of the task action that reads a dump.
+const LoadAction = "backup-load"
+
 // CommandTimeout limits each action and command.
 const CommandTimeout = 30 * time.Minute
 
@@ -45,6 +48,8 @@ type Checks struct {
 	Timeout time.Duration // until all Checks must have passed once
 	Task    string        // runs Command
 	Command []string      // can be empty
+	// HealthOnly leaves out the actions and Command, because a dump has yet to be loaded.
+	HealthOnly bool `json:",omitempty"`
 }
 
 // Report is a node's response to Checks.

@@ -3,6 +3,7 @@
 package testrestore
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -34,11 +35,15 @@ func Due(p cluster.BackupPolicy, h cluster.BackupHistory, now time.Time) time.Ti
 }
 
 // Record returns the state after a test. An older backup that passes says nothing about one that failed.
-func Record(tests cluster.BackupTests, r cluster.BackupTestResult) cluster.BackupTests {
-	switch {
+// fallback is set if a full test could only read the backup. That clears only a failure to read one.
+func Record(tests cluster.BackupTests, r cluster.BackupTestResult, fallback bool) cluster.BackupTests {
+	switch failed := tests.Failed; {
 	case r.Error != "":
+		if failed != nil { // a failure in an earlier step must not hide that the later one has yet to pass
+			r.Scope = cmp.Or(r.Scope, failed.Scope)
+		}
 		tests.Failed = &r
-	case tests.Failed != nil && r.BackupAt < tests.Failed.BackupAt && tests.Failed.BackupAt <= r.At:
+	case failed != nil && (r.BackupAt < failed.BackupAt && failed.BackupAt <= r.At || fallback && failed.Scope != ""):
 		tests.Passed = &r
 	default:
 		tests = cluster.BackupTests{Passed: &r}

@@ -44,11 +44,11 @@ func TestScheduleBacksOffUpToItsInterval(t *testing.T) {
 }
 
 func TestOlderBackupDoesNotClearAFailure(t *testing.T) {
-	tests := Record(cluster.BackupTests{Attempts: 1}, cluster.BackupTestResult{At: 30, BackupAt: 20, Error: "damaged"})
-	if tests = Record(tests, cluster.BackupTestResult{At: 31, BackupAt: 10}); tests.Failed == nil || tests.Passed == nil || tests.Attempts != 1 {
+	tests := Record(cluster.BackupTests{Attempts: 1}, cluster.BackupTestResult{At: 30, BackupAt: 20, Error: "damaged"}, false)
+	if tests = Record(tests, cluster.BackupTestResult{At: 31, BackupAt: 10}, false); tests.Failed == nil || tests.Passed == nil || tests.Attempts != 1 {
 		t.Errorf("after an older backup has passed: %+v", tests)
 	}
-	if tests = Record(tests, cluster.BackupTestResult{At: 32, BackupAt: 20}); tests.Failed != nil || tests.Attempts != 0 {
+	if tests = Record(tests, cluster.BackupTestResult{At: 32, BackupAt: 20}, false); tests.Failed != nil || tests.Attempts != 0 {
 		t.Errorf("after the same backup has passed: %+v", tests)
 	}
 }

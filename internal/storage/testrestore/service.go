@@ -21,7 +21,7 @@ type Service struct {
 }
 
 // FindService returns the service to start on the named volume, or nil if no long-running container mounts
-// it. It prefers one that writes to the volume, then one that is not stopped, then the first.
+// it. It prefers one that writes to the volume, then one that is not stopped, then one that loads dumps.
 func FindService(jobs iter.Seq[*cluster.Job], volume string) (best *Service) {
 	index, bestRank := indexOf(volume), 0
 	for job := range jobs {
@@ -50,7 +50,7 @@ func indexOf(volume string) int {
 
 // rank is 0 if the task cannot test the volume.
 func (s *Service) rank(volume string) (rank int) {
-	const mounts, isMain, isActive, writes = 1, 2, 4, 8
+	const mounts, isMain, loads, isActive, writes = 1, 2, 4, 8, 16
 	if !s.Task.HasImage() || !s.Task.IsLongRunning() {
 		return 0
 	}
@@ -67,8 +67,26 @@ func (s *Service) rank(volume string) (rank int) {
 		if s.Task.Lifecycle == nil {
 			rank |= isMain
 		}
+		if s.Task.Action(LoadAction) != nil {
+			rank |= loads
+		}
 	}
 	return rank
+}
+
+// Loader returns the name of the container that can load a dump of the volume in the copy, or "". s can be nil.
+func (s *Service) Loader(volume string) string {
+	if s == nil {
+		return ""
+	}
+	for i := range s.Group.Tasks {
+		t := &s.Group.Tasks[i]
+		written := s.Group.WrittenVolumes(t)
+		if t.HasImage() && t.IsLongRunning() && t.Action(LoadAction) != nil && len(written) == 1 && written[0].SourceFor(s.Index) == volume {
+			return t.Name
+		}
+	}
+	return ""
 }
 
 // sourceOf returns the name of the persistent volume that a mount leads to, or "".

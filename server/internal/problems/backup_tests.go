@@ -15,9 +15,12 @@ func (f *finder) findFailedBackupTest(v *cluster.Volume) {
 	p, before := volumeProblem(api.ProblemBackupTestFailed, v), "no test has passed"
 	if tests.Passed != nil {
 		before = "a test last passed on " + formatTime(fromNanos(tests.Passed.At))
+		if tests.Passed.At > tests.Failed.At {
+			before += ", but it used an older backup or restored nothing"
+		}
 	}
 	p.Title, p.Detail = "The test restore of volume "+qualified(v.Namespace, v.Name)+" failed", tests.Failed.Error+"; "+before
-	p.Remedy = "If the backup is damaged, make a new one. If the service cannot run alone, test with -sample. " +
+	p.Remedy = "If the backup is damaged, make a new one. If the service cannot run alone or the node lacks the space, test with -sample. " +
 		"The problem ends when a test passes, and a failed one shows the service's output"
 	p.Command = command("backup test", v.Namespace, v.ID.Short())
 	f.add(v.ID.String(), p)

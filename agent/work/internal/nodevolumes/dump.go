@@ -120,6 +120,9 @@ func (m *Manager) restoreDump(ctx context.Context, v cluster.Volume, replace boo
 	if err == nil {
 		err = m.load(ctx, v, content)
 	}
+	if err != nil && v.IsBackupTest() { // the volume is deleted, so there is nothing to correct
+		return sum, cluster.Errorf(cluster.CodeRejected, "%w", err)
+	}
 	if err != nil {
 		return sum, cluster.Errorf(cluster.CodeRejected, "restore volume %q: %w: the volume may be empty or have part of the dump; "+
 			"correct that, and restore the same backup again with -replace", v.Name, err)

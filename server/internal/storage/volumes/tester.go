@@ -1,4 +1,4 @@
-// This file queues test restores, starts the scheduled ones, and removes what interrupted ones have left.
+// This file queues test restores, starts the scheduled ones, and cleans up after interrupted ones.
 
 package volumes
 
@@ -21,7 +21,7 @@ import (
 const (
 	// maxParallelTests limits the tests of all nodes, because the leader relays their data.
 	maxParallelTests = 4
-	// testRetryInterval is the time between looks at a node that is down, or whose cleanup has failed.
+	// testRetryInterval is the delay before a failed cleanup, or a test that could not start, is retried.
 	testRetryInterval = time.Minute
 )
 
@@ -64,7 +64,7 @@ type Tester struct {
 	client TestClient
 	wake   chan struct{}            // nil unless Run is active
 	tests  map[cluster.ID]*testRun  // the latest of each volume
-	queue  []*testRun               // those that have not started
+	queue  []*testRun               // the tests that have not started
 	busy   map[cluster.ID]bool      // the nodes with a test or a cleanup
 	swept  map[cluster.ID]time.Time // when the last cleanup of a node began
 }
@@ -127,7 +127,7 @@ func (t *Tester) Status(volume cluster.ID, may func(api.Capability, *cluster.Job
 	return &status
 }
 
-// Run runs tests until ctx is done, or a write fails. What the tests leave then, the next Run removes.
+// Run runs tests until ctx is done, or a write fails. The next Run removes their jobs and volumes.
 func (t *Tester) Run(ctx context.Context, m *Manager) error {
 	wake := make(chan struct{}, 1)
 	if !t.reset(wake) {
@@ -142,7 +142,7 @@ func (t *Tester) Run(ctx context.Context, m *Manager) error {
 		return err
 	}
 	workers.Go(func() {
-		keys := append(backups.Keys(), state.TableKey(state.Volumes))
+		keys := append(backups.Keys(), state.TableKey(state.Volumes), state.TableKey(state.Nodes))
 		for sn, err := m.core.Snapshot(), error(nil); err == nil; sn, err = m.core.Store().Wait(ctx, sn.Index(), keys...) {
 			t.mu.Lock()
 			t.wakeLocked()
@@ -175,7 +175,7 @@ func (t *Tester) reset(wake chan struct{}) bool {
 }
 
 // round starts work on each idle node: a requested test, or else a cleanup or a scheduled test. It returns
-// when to look again if nothing changes, or zero.
+// the time of the next round if nothing changes, or zero.
 func (t *Tester) round(ctx context.Context, m *Manager, workers *sync.WaitGroup) (next time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -191,7 +191,7 @@ func (t *Tester) round(ctx context.Context, m *Manager, workers *sync.WaitGroup)
 			t.wakeLocked()
 		})
 	}
-	lookAt := func(at time.Time) {
+	wakeAt := func(at time.Time) {
 		if next.IsZero() || at.Before(next) {
 			next = at
 		}
@@ -208,7 +208,7 @@ func (t *Tester) round(ctx context.Context, m *Manager, workers *sync.WaitGroup)
 	for v := range sn.Volumes(cluster.AllNamespaces) {
 		node := v.Holder()
 		if v.IsBackupTest() {
-			if lookAt(now.Add(testRetryInterval)); isIdle(node) && t.swept[node].IsZero() {
+			if wakeAt(now.Add(testRetryInterval)); isIdle(node) && t.swept[node].IsZero() && !isNodeDown(sn, node) {
 				t.swept[node] = now
 				start(node, func() { m.sweepTests(ctx, node) })
 			}
@@ -220,10 +220,10 @@ func (t *Tester) round(ctx context.Context, m *Manager, workers *sync.WaitGroup)
 			continue
 		}
 		if due.After(now) {
-			lookAt(due)
+			wakeAt(due)
 			continue
 		}
-		lookAt(now.Add(testRetryInterval))
+		wakeAt(now.Add(testRetryInterval))
 		last := t.tests[v.ID] // also delays a test whose attempt could not be stored
 		isRecent := last != nil && (t.isActiveLocked(v.ID) || now.Sub(last.current().Requested) < testRetryInterval)
 		if isIdle(node) && !isRecent && v.State == cluster.VolumeReady && v.Move == nil && sn.Node(node) != nil && sn.Node(node).Alive() {
@@ -233,6 +233,12 @@ func (t *Tester) round(ctx context.Context, m *Manager, workers *sync.WaitGroup)
 		}
 	}
 	return next
+}
+
+// isNodeDown is false for a node that was removed.
+func isNodeDown(sn *state.Snapshot, node cluster.ID) bool {
+	n := sn.Node(node)
+	return n != nil && !n.Alive()
 }
 
 // updateTests changes the stored state of a volume's tests, unless the volume is deleted.

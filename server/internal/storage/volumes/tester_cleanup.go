@@ -6,22 +6,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/testrestore"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/state"
 )
 
-// cleanupTimeout is how long a test's tasks have to stop, and its node to end an interrupted restore.
+// cleanupTimeout is how long a test's tasks have to stop, and its node to abort an interrupted restore.
 const cleanupTimeout = time.Minute
 
 // createScratchVolume creates a local volume that is never backed up. Quotas do not count it, as they do
-// not count other restores.
+// not count other restores. It gets the original's configured owner and mode, which a dump does not have.
 func (m *Manager) createScratchVolume(ctx context.Context, of *cluster.Volume, node *cluster.Node) (*cluster.Volume, error) {
-	id := newID()
+	id, owner := newID(), maps.Clone(of.Parameters)
+	maps.DeleteFunc(owner, func(name, _ string) bool { return name != "uid" && name != "gid" && name != "mode" })
 	v, err := m.storeNew(ctx, &cluster.Volume{ID: id, Namespace: of.Namespace, Name: "backup-test-" + id.Short(),
-		PluginID: cluster.VolumeFolder, NodeID: node.ID, NodePool: node.NodePool, State: cluster.VolumePending,
+		PluginID: cluster.VolumeFolder, NodeID: node.ID, NodePool: node.NodePool, State: cluster.VolumePending, Parameters: owner,
 		BackupPolicy: &cluster.BackupPolicy{Off: true}, BackupHistory: &cluster.BackupHistory{TestOf: of.ID}})
 	if err != nil {
 		return nil, err
@@ -51,10 +54,13 @@ func (m *Manager) purgeTestJobs(ctx context.Context, selected func(*cluster.Job)
 	return nil
 }
 
-// removeTests removes the scratch volumes on a node, and their jobs. No test may be running there.
+// removeTests removes the test jobs and the scratch volumes on a node. No test may be running there.
 func (m *Manager) removeTests(ctx context.Context, node cluster.ID) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
+	if err := m.purgeTestJobs(ctx, func(job *cluster.Job) bool { return testrestore.IsCopyOn(job, node) }); err != nil {
+		return err
+	}
 	for v := range m.core.Snapshot().Volumes(cluster.AllNamespaces) {
 		if v.IsBackupTest() && v.Holder() == node {
 			err = errors.Join(err, m.removeScratchVolume(ctx, v))
@@ -63,24 +69,21 @@ func (m *Manager) removeTests(ctx context.Context, node cluster.ID) (err error) 
 	return err
 }
 
-func (m *Manager) removeScratchVolume(ctx context.Context, v *cluster.Volume) error {
-	err := m.purgeTestJobs(ctx, func(job *cluster.Job) bool {
-		return job.Namespace == v.Namespace && requestsVolume(job, v.Name)
-	})
+func (m *Manager) removeScratchVolume(ctx context.Context, v *cluster.Volume) (err error) {
 	for failures := 1; err == nil; failures++ {
 		sn := m.core.Snapshot()
-		current, node := sn.Volume(v.ID), sn.Node(v.Holder())
-		if current == nil || node != nil && !node.Alive() { // the data is deleted when the node returns
+		current := sn.Volume(v.ID)
+		if current == nil || isNodeDown(sn, v.Holder()) { // the data is deleted when the node returns
 			return nil
 		}
-		if _, err = m.Delete(ctx, current, node == nil, ""); err != nil && timeutil.Sleep(ctx, timeutil.RetryDelay(min(failures, 4))) {
+		if _, err = m.Delete(ctx, current, sn.Node(v.Holder()) == nil, ""); err != nil && timeutil.Sleep(ctx, timeutil.RetryDelay(min(failures, 4))) {
 			err = nil
 		}
 	}
 	return err
 }
 
-// sweepTests is removeTests for a caller that nobody waits for.
+// sweepTests calls removeTests, and logs its error.
 func (m *Manager) sweepTests(ctx context.Context, node cluster.ID) {
 	if err := m.removeTests(ctx, node); err != nil && ctx.Err() == nil {
 		m.log.Warn("cannot delete the scratch volume of a backup test; retrying in a minute", "node", m.nodeName(node), "err", err)

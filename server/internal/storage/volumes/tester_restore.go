@@ -23,8 +23,12 @@ import (
 	"github.com/cluster/cluster/server/internal/storage/backups"
 )
 
-// maxResultText limits each text of a stored result, in bytes.
-const maxResultText = 1000
+const (
+	// maxResultText limits each text of a stored result, in bytes.
+	maxResultText = 1000
+	// maxTestAttempts limits how often a test starts, if retention keeps deleting backups meanwhile.
+	maxTestAttempts = 3
+)
 
 // testRun is one test restore.
 type testRun struct {
@@ -34,11 +38,12 @@ type testRun struct {
 	scheduled bool
 
 	// Only the goroutine of run uses these.
-	m      *Manager
-	stall  *time.Timer // ends a phase that makes no progress
-	parts  []testPart  // the first is of Volume
-	result cluster.BackupTestResult
-	output string
+	m        *Manager
+	stall    *time.Timer // ends a phase that makes no progress
+	parts    []testPart  // the first is of Volume
+	result   cluster.BackupTestResult
+	output   string
+	fallback bool // a full test has only read the backup
 
 	mu     sync.Mutex
 	status api.BackupTest
@@ -49,7 +54,14 @@ type testPart struct {
 	volume  *cluster.Volume
 	backup  api.StoredBackup
 	sources []backupSource
+	listed  []api.StoredBackup // all backups of the volume, when this one was chosen
+	scratch *cluster.Volume    // nil until it is created
 }
+
+// readError is the error of a step that reads a backup, which retention can disturb.
+type readError struct{ error }
+
+func (e readError) Unwrap() error { return e.error }
 
 func (r *testRun) current() api.BackupTest {
 	r.mu.Lock()
@@ -92,11 +104,12 @@ func (r *testRun) run(ctx context.Context, m *Manager) {
 	if r.result.Duration = time.Since(started); err != nil {
 		r.result.Error = oneline.Clean(cmp.Or(context.Cause(testCtx), err).Error(), maxResultText)
 	}
+	nodeFailed := err != nil && isNodeDown(m.core.Snapshot(), r.node) // that has its own problem
 	r.enter("Cleaning up")
 	m.sweepTests(ctx, r.node)
 	isBadRequest := cluster.ReasonOf(err) == cluster.ErrorIdentityRequired ||
-		errors.Is(err, errNothingToTest) || errors.Is(err, errCommandSkipped)
-	if r.scheduled || !isBadRequest {
+		errors.Is(err, errNothingToTest) || errors.Is(err, errCommandSkipped) || errors.Is(err, errKeepsExpiring)
+	if !nodeFailed && (r.scheduled || !isBadRequest) {
 		if err := r.record(ctx); err != nil {
 			m.log.Warn("cannot store the result of a backup test", "volume", r.Volume.Name, "err", err)
 			r.note("%v", err)
@@ -111,7 +124,9 @@ func (r *testRun) run(ctx context.Context, m *Manager) {
 // record stores a failure only in the requested volume, because the others' backups may be intact.
 func (r *testRun) record(ctx context.Context) error {
 	store := func(id cluster.ID, result cluster.BackupTestResult) error {
-		return r.m.updateTests(ctx, id, func(tests cluster.BackupTests) cluster.BackupTests { return testrestore.Record(tests, result) })
+		return r.m.updateTests(ctx, id, func(tests cluster.BackupTests) cluster.BackupTests {
+			return testrestore.Record(tests, result, r.fallback)
+		})
 	}
 	if r.result.Error != "" {
 		return store(r.Volume.ID, r.result)
@@ -140,6 +155,43 @@ func (r *testRun) test(ctx context.Context) error {
 	if err := r.Check(r.m.core.Snapshot()); err != nil {
 		return err
 	}
+	for attempt := 1; ; attempt++ {
+		err := r.attempt(ctx)
+		if !errors.As(err, new(readError)) {
+			return err
+		}
+		deleted := r.findDeletedBackup(ctx)
+		if deleted == "" {
+			return err
+		}
+		if attempt == maxTestAttempts {
+			return fmt.Errorf("%w; %w", err, errKeepsExpiring)
+		}
+		r.parts, r.output, r.result = nil, "", cluster.BackupTestResult{At: r.result.At}
+		r.note("%s was deleted during the test, so the test started again", deleted)
+		r.enter("Finding the backup")
+	}
+}
+
+// findDeletedBackup returns the name of a backup that has disappeared since findParts, or "". It need not
+// be a tested one: restic then moves the data that others share, which can also fail a reader.
+func (r *testRun) findDeletedBackup(ctx context.Context) string {
+	for _, part := range r.parts {
+		current, _ := r.findPart(ctx, part.volume, func(api.StoredBackup) bool { return false })
+		if len(current.listed) == 0 { // retention never deletes all
+			continue
+		}
+		for _, b := range part.listed {
+			if !slices.ContainsFunc(current.listed, func(other api.StoredBackup) bool { return other.Name == b.Name }) {
+				return b.Name
+			}
+		}
+	}
+	return ""
+}
+
+// attempt runs the steps of the test once.
+func (r *testRun) attempt(ctx context.Context) error {
 	if err := r.findParts(ctx); err != nil {
 		return err
 	}
@@ -147,29 +199,28 @@ func (r *testRun) test(ctx context.Context) error {
 	if err != nil || r.Sample {
 		return err
 	}
-	if slices.ContainsFunc(r.parts, func(p testPart) bool { return p.backup.Dump }) {
-		return r.skipRestore("a test does not load dumps")
+	if r.parts[0].backup.Dump && r.Service.Loader(r.Volume.Name) == "" {
+		return r.skipRestore("no container of a service can load the dump with the action " + testrestore.LoadAction)
 	}
 	if err := r.m.removeTests(ctx, r.node); err != nil {
 		return fmt.Errorf("remove an earlier test: %w", err)
 	}
-	var space testrestore.Space
-	if err := r.call(ctx, api.NodeVolumeSpace.Method, api.NodeVolumeSpace.Path, &space); err != nil {
+	space, err := r.readSpace(ctx)
+	if err != nil {
 		return fmt.Errorf("check the free space: %w", err)
 	}
 	if needed > space.Usable() {
 		return r.skipRestore(fmt.Sprintf("a restore needs %s, but node %s can spare only %s", bytesize.Format(needed),
 			r.m.nodeName(r.node), bytesize.Format(space.Usable())))
 	}
-	scratch, err := r.restore(ctx)
-	if err != nil {
+	if err := r.restore(ctx); err != nil {
 		return err
 	}
 	if r.Service == nil {
 		r.note("no container of a service mounts the volume")
 		return nil
 	}
-	return r.runService(ctx, scratch)
+	return r.runService(ctx)
 }
 
 // skipRestore ends a test after its sample. It cannot pass if a command was requested.
@@ -177,6 +228,7 @@ func (r *testRun) skipRestore(reason string) error {
 	if len(r.Command) > 0 {
 		return fmt.Errorf("%s, so %w", reason, errCommandSkipped)
 	}
+	r.fallback = true
 	r.note("%s", reason)
 	return nil
 }
@@ -185,6 +237,7 @@ func (r *testRun) skipRestore(reason string) error {
 var (
 	errNothingToTest  = errors.New("`cluster backup list` lists its backups, and `cluster backup run` makes one")
 	errCommandSkipped = errors.New("the command was not run: correct that, or test without a command")
+	errKeepsExpiring  = errors.New("backups keep expiring while they are tested: keep more backups, or test with -sample")
 )
 
 // findParts finds the requested backup, and those of the service's other volumes from the same time.
@@ -218,6 +271,8 @@ func (r *testRun) findParts(ctx context.Context) error {
 			r.note("volume %q was empty, because it has no backup from that time or earlier", name)
 		case part.backup.Encrypted && r.Identity == "":
 			r.note("volume %q was empty, because its backup is encrypted", name)
+		case part.backup.Dump && r.Service.Loader(name) == "":
+			r.note("volume %q was empty, because no container can load its dump", name)
 		default:
 			if r.parts = append(r.parts, part); !part.backup.At.Equal(first.backup.At) {
 				r.note("volume %q has no backup from the same time, so %s was used", name, part.backup.Name)
@@ -249,8 +304,8 @@ func (r *testRun) findPart(ctx context.Context, v *cluster.Volume, matches func(
 	if i < 0 && stored.ListError != "" {
 		return part, fmt.Errorf("list backups: %s", stored.ListError)
 	}
-	if i >= 0 {
-		part = testPart{volume: v, backup: stored.Backups[i]}
+	if part.listed = stored.Backups; i >= 0 {
+		part.volume, part.backup = v, stored.Backups[i]
 		part.sources, err = sourcesIn(listings, api.BackupReadRequest{Backup: part.backup.Name, Identity: r.Identity})
 	}
 	return part, err
@@ -267,10 +322,13 @@ func (r *testRun) sample(ctx context.Context) (space int64, _ error) {
 			err = decodeFrames(body, r.progress, &s)
 		}
 		if err != nil {
-			return 0, fmt.Errorf("read %s: %w", part.backup.Name, err)
+			return 0, readError{fmt.Errorf("read %s: %w", part.backup.Name, err)}
 		}
 		if !s.Whole {
 			scope = cluster.TestedSample
+		}
+		if part.backup.Dump { // the node keeps it while it is loaded; loadDump stops if the data is much larger
+			s.Space *= 2
 		}
 		result := &r.result
 		result.Volumes, space = append(result.Volumes, part.volume.Name), space+s.Space
@@ -280,50 +338,55 @@ func (r *testRun) sample(ctx context.Context) (space int64, _ error) {
 	return space, nil
 }
 
-// restore fills a scratch volume for each part, and returns their names by those of the originals.
-func (r *testRun) restore(ctx context.Context) (map[string]string, error) {
-	scratch, started, total := map[string]string{}, time.Now(), int64(0)
-	for _, part := range r.parts {
+// restore creates a scratch volume for each part, and fills it unless the backup is a dump.
+func (r *testRun) restore(ctx context.Context) (err error) {
+	started, total := time.Now(), int64(0)
+	for i := range r.parts {
+		part := &r.parts[i]
 		r.enter("Restoring %s", part.backup.Name)
 		sn := r.m.core.Snapshot()
 		if sn.Node(r.node) == nil {
-			return nil, errors.New("its node was removed")
+			return errors.New("its node was removed")
 		}
-		v, err := r.m.createScratchVolume(ctx, part.volume, sn.Node(r.node))
+		if part.scratch, err = r.m.createScratchVolume(ctx, part.volume, sn.Node(r.node)); err != nil {
+			return fmt.Errorf("create a scratch volume: %w", err)
+		}
+		if part.backup.Dump {
+			continue
+		}
+		size, err := r.fill(ctx, *part, func() {})
 		if err != nil {
-			return nil, fmt.Errorf("create a scratch volume: %w", err)
+			return readError{fmt.Errorf("restore %s: %w", part.backup.Name, err)}
 		}
-		size, err := r.fill(ctx, v, sourceFor(sn, part.sources, r.node))
-		if err != nil {
-			return nil, fmt.Errorf("restore %s: %w", part.backup.Name, err)
-		}
-		scratch[part.volume.Name], total = v.Name, total+size
+		total += size
 	}
 	r.result.Scope, r.result.SampleFiles, r.result.Bytes, r.result.RestoreTime = cluster.TestedFiles, 0, total, time.Since(started)
-	return scratch, nil
+	return nil
 }
 
-func (r *testRun) fill(ctx context.Context, v *cluster.Volume, source backupSource) (size int64, _ error) {
-	from, err := source.open(ctx, r.client, r.progress)
+// fill sends a backup to its scratch volume, and calls sent after the last byte.
+func (r *testRun) fill(ctx context.Context, part testPart, sent func()) (size int64, _ error) {
+	from, err := sourceFor(r.m.core.Snapshot(), part.sources, r.node).open(ctx, r.client, r.progress)
 	if err != nil {
 		return 0, err
 	}
 	defer from.Close()
-	warning, err := r.client.Fill(ctx, v, &progressReader{from: from, progress: r.progress, done: func() {}}, false)
+	warning, err := r.client.Fill(ctx, part.scratch, &progressReader{from: from, progress: r.progress, done: sent}, part.backup.Dump)
 	if warning != "" {
 		r.note("%s", warning)
 	}
 	return r.current().Bytes, err
 }
 
-// call decodes the response of a route without a body on the test's node.
-func (r *testRun) call(ctx context.Context, method, target string, out any) error {
-	body, err := r.client.Call(ctx, r.node, method, target, nil)
+// readSpace returns the disk space of the test's node. It is safe for concurrent use.
+func (r *testRun) readSpace(ctx context.Context) (space testrestore.Space, _ error) {
+	body, err := r.client.Call(ctx, r.node, api.NodeVolumeSpace.Method, api.NodeVolumeSpace.Path, nil)
 	if err != nil {
-		return onNode(r.m.core.Snapshot(), r.node, err)
+		return space, onNode(r.m.core.Snapshot(), r.node, err)
 	}
 	defer body.Close()
-	return json.NewDecoder(body).Decode(out)
+	err = json.NewDecoder(body).Decode(&space)
+	return space, err
 }
 
 // decodeFrames decodes the JSON in the frames of package backupstream, and closes body.

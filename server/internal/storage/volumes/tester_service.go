@@ -31,7 +31,12 @@ const (
 	logTailSize = 2000
 )
 
-func (r *testRun) runService(ctx context.Context, scratch map[string]string) error {
+func (r *testRun) runService(ctx context.Context) error {
+	scratch := map[string]string{}
+	for _, part := range r.parts {
+		scratch[part.volume.Name] = part.scratch.Name
+	}
+	dumps := slices.DeleteFunc(slices.Clone(r.parts), func(p testPart) bool { return !p.backup.Dump })
 	c, now := r.Service.Copy(newID(), r.node, scratch), time.Now()
 	if r.result.Job = r.Service.Job.ID; len(c.Omitted) > 0 {
 		r.note("the copy ran without %s", strings.Join(c.Omitted, ", "))
@@ -47,7 +52,11 @@ func (r *testRun) runService(ctx context.Context, scratch map[string]string) err
 	if err == nil {
 		a, err = r.awaitHealth(ctx, c.Job)
 	}
+	if err == nil && len(dumps) > 0 {
+		err = r.loadDumps(ctx, a, c.Checks, dumps)
+	}
 	if err == nil {
+		c.Checks.Command = r.Command
 		err = r.runChecks(ctx, a, c.Checks)
 	}
 	if err == nil {
@@ -56,6 +65,9 @@ func (r *testRun) runService(ctx context.Context, scratch map[string]string) err
 	}
 	if a != nil && r.output == "" {
 		r.output = r.logTails(ctx, a)
+	}
+	if len(dumps) > 0 {
+		return fmt.Errorf("the copy of %s failed: %w", r.Service.Job.ID, err)
 	}
 	return fmt.Errorf("the files were restored, but the copy of %s failed: %w", r.Service.Job.ID, err)
 }
@@ -89,7 +101,7 @@ func (r *testRun) awaitHealth(ctx context.Context, job *cluster.Job) (a *cluster
 	return a, err
 }
 
-// failureOf says why an allocation is not healthy. Events of checks are left out, because they quote output.
+// failureOf returns why an allocation is not healthy. Events of checks are left out, because they quote output.
 func failureOf(a *cluster.Allocation) string {
 	for _, task := range a.TaskStates {
 		for _, e := range task.Events {
@@ -110,7 +122,6 @@ func failureOf(a *cluster.Allocation) string {
 func (r *testRun) runChecks(ctx context.Context, a *cluster.Allocation, checks testrestore.Checks) error {
 	r.enter("Running its checks")
 	r.stall.Reset(recoveryStallTimeout + checks.Timeout + time.Duration(len(a.Group().Tasks)+1)*testrestore.CommandTimeout)
-	checks.Command = r.Command
 	request, err := json.Marshal(checks)
 	if err != nil {
 		return err
@@ -139,7 +150,7 @@ func (r *testRun) logTails(ctx context.Context, a *cluster.Allocation) string {
 		for _, kind := range []string{"stdout", "stderr"} {
 			query := url.Values{"task": {task.Name}, "type": {kind}, "plain": {"true"}, "origin": {"end"}, "offset": {strconv.Itoa(logTailSize)}}
 			if body, err := r.client.Call(ctx, r.node, "GET", "/v1/client/fs/logs/"+a.ID.String()+"?"+query.Encode(), nil); err == nil {
-				_, _ = io.Copy(&all, io.LimitReader(body, logTailSize)) // a part is better than nothing
+				_, _ = io.Copy(&all, io.LimitReader(body, logTailSize)) // a partial log is still useful
 				body.Close()
 			}
 		}

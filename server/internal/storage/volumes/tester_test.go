@@ -32,11 +32,15 @@ type testerWorld struct {
 	mu      sync.Mutex
 	knobs   testerKnobs
 	reads   int
+	expired int      // how many backups retention has replaced with a newer one
+	steps   []string // the requests to the copy's node
 }
 
 type testerKnobs struct {
-	readErr           error
+	readErr, loadErr  error
 	full, hangs, dump bool
+	fillsDisk         bool // the node has no space once a dump is being loaded
+	expiries          int  // how many reads fail because retention has deleted the backup
 }
 
 func newTesterWorld(t *testing.T, knobs testerKnobs) *testerWorld {
@@ -68,30 +72,66 @@ func (w *testerWorld) Apply(ctx context.Context, command state.Command) (state.R
 }
 
 func (w *testerWorld) List(context.Context, cluster.ID, api.ArchiveRequest) ([]api.StoredBackup, error) {
-	return []api.StoredBackup{{Name: "nightly", At: time.Unix(1, 0), Dump: w.knobs.dump}}, nil
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	name := "nightly" + strings.Repeat("+", w.expired)
+	return []api.StoredBackup{{Name: name, At: time.Unix(int64(1+w.expired), 0), Dump: w.knobs.dump}}, nil
 }
 
 func (w *testerWorld) Open(_ context.Context, _ cluster.ID, _ api.Route, _ api.ArchiveRequest) (io.ReadCloser, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.reads++
-	response := httptest.NewRecorder()
+	if w.reads++; w.expired < w.knobs.expiries {
+		w.expired++
+		return nil, errors.New("no such file")
+	}
+	response, sample := httptest.NewRecorder(), testrestore.Sample{Whole: true, ReadBytes: 100, Space: 100}
+	if w.knobs.dump {
+		sample.Space /= 2
+	}
 	backupstream.Send(response, func(to io.Writer, _ func(int64)) (string, error) {
-		return "", cmp.Or(w.knobs.readErr, json.NewEncoder(to).Encode(testrestore.Sample{Whole: true, ReadBytes: 100, Space: 100}))
+		return "", cmp.Or(w.knobs.readErr, json.NewEncoder(to).Encode(sample))
 	})
 	return io.NopCloser(response.Body), nil
 }
 
-func (w *testerWorld) Call(context.Context, cluster.ID, string, string, []byte) (io.ReadCloser, error) {
+func (w *testerWorld) Call(_ context.Context, _ cluster.ID, method, target string, body []byte) (io.ReadCloser, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if method == api.NodeBackupChecks.Method {
+		var checks struct{ HealthOnly bool }
+		checkError(w.t, json.Unmarshal(body, &checks), "")
+		w.steps = append(w.steps, map[bool]string{true: "health", false: "commands"}[checks.HealthOnly])
+		response := httptest.NewRecorder()
+		backupstream.Send(response, func(to io.Writer, _ func(int64)) (string, error) {
+			return "", json.NewEncoder(to).Encode(testrestore.Report{Passed: []string{"ping"}})
+		})
+		return io.NopCloser(response.Body), nil
+	}
+	if target != api.NodeVolumeSpace.Path {
+		return nil, errors.New("no logs")
+	}
+	if w.knobs.fillsDisk && slices.Contains(w.steps, "load") {
+		return io.NopCloser(strings.NewReader(`{"Free": 100, "Total": 1000}`)), nil
+	}
 	return io.NopCloser(strings.NewReader(map[bool]string{false: `{"Free": 200, "Total": 1000}`, true: `{"Free": 199, "Total": 1000}`}[w.knobs.full])), nil
 }
 
-func (w *testerWorld) Fill(ctx context.Context, _ *cluster.Volume, from io.Reader, _ bool) (string, error) {
+func (w *testerWorld) Fill(ctx context.Context, _ *cluster.Volume, from io.Reader, replace bool) (string, error) {
+	w.mu.Lock()
+	w.steps = append(w.steps, map[bool]string{true: "load", false: "restore"}[replace])
+	w.mu.Unlock()
+	_, err := io.Copy(io.Discard, from)
 	if w.knobs.hangs {
 		<-ctx.Done()
 	}
-	_, err := io.Copy(io.Discard, from)
-	return "", cmp.Or(ctx.Err(), err)
+	return "", cmp.Or(ctx.Err(), err, w.knobs.loadErr)
+}
+
+func (w *testerWorld) set(knobs testerKnobs) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.knobs = knobs
 }
 
 func (w *testerWorld) readCount() int {
@@ -112,11 +152,30 @@ func (w *testerWorld) status(id cluster.ID) *api.BackupTest {
 	return w.tester.Status(id, func(api.Capability, *cluster.Job) bool { return true })
 }
 
-func (w *testerWorld) addService() {
+func (w *testerWorld) addService(actions ...cluster.Action) {
 	job, err := cluster.DecodeJob([]byte(`{"ID": "db", "TaskGroups": [{"Name": "db", "Volumes": {"v": {"Type": "host", "Source": "data"}},
 		"Tasks": [{"Name": "db", "Driver": "docker", "Config": {"image": "db"}, "VolumeMounts": [{"Volume": "v", "Destination": "/v"}]}]}]}`))
 	checkError(w.t, err, "")
+	job.TaskGroups[0].Tasks[0].Actions = actions
 	w.mustApply(&state.RegisterJob{Job: job})
+}
+
+// startCopy gives the test's job a healthy allocation.
+func (w *testerWorld) startCopy() {
+	for job := range w.Snapshot().Jobs("default", "") {
+		if job.IsBackupTest() {
+			eval := job.NewEval(newID(), cluster.TriggerJobRegister, time.Now())
+			for stored := range w.Snapshot().EvalsByJob(job.Namespace, job.ID) {
+				eval = *stored
+			}
+			w.mustApply(&state.CommitPlan{Seed: eval.ID, Plan: cluster.Plan{Namespace: job.Namespace, JobID: job.ID, CreateIndex: job.CreateIndex,
+				SnapshotIndex: w.Snapshot().Index(), Eval: eval, Places: []cluster.Placement{{NodeID: nodeA, TaskGroup: "db"}}}})
+			for a := range w.Snapshot().AllocsByJob(job.Namespace, job.ID) {
+				w.mustApply(&state.ReportAllocs{Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy}}})
+			}
+		}
+	}
+	synctest.Wait()
 }
 
 func (w *testerWorld) hasTestJob() bool {
@@ -141,7 +200,11 @@ func TestResultSaysWhatWasCheckedAndNothingIsLeft(t *testing.T) {
 		"no space":   {knobs: testerKnobs{full: true}, service: true, want: "nothing was restored; a restore needs 100 B"},
 		"command skipped": {knobs: testerKnobs{full: true}, req: api.BackupTestRequest{Command: []string{"x"}}, service: true,
 			want: "the command was not run", unrecorded: true},
-		"dump":           {knobs: testerKnobs{dump: true}, service: true, want: "nothing was restored; a test does not load dumps"},
+		"dump":           {knobs: testerKnobs{dump: true}, service: true, want: "nothing was restored; no container of a service can load the dump"},
+		"expired":        {knobs: testerKnobs{expiries: 1}, want: "no service was started; nightly was deleted during the test"},
+		"always expired": {knobs: testerKnobs{expiries: 100}, want: "keep more backups", unrecorded: true},
+		"named and expired": {knobs: testerKnobs{expiries: 1}, req: api.BackupTestRequest{Backup: "nightly"},
+			want: "not found", unrecorded: true},
 		"damaged":        {knobs: testerKnobs{readErr: errors.New("corrupt")}, want: "read nightly: corrupt"},
 		"stalled":        {knobs: testerKnobs{hangs: true}, want: `timed out in the step "Restoring nightly"`},
 		"not placed":     {service: true, want: "the copy of db failed: it was not placed"},
@@ -231,9 +294,7 @@ func TestFailingScheduledTestBacksOffAcrossLeaders(t *testing.T) {
 		w.stop()
 		w.lead()
 		after(6*time.Hour, 3) // after 1 and 3 hours
-		w.mu.Lock()
-		w.knobs.readErr = nil
-		w.mu.Unlock()
+		w.set(testerKnobs{})
 		after(24*time.Hour, 4) // after 7 hours
 		after(time.Hour, 5)
 	})
@@ -251,4 +312,101 @@ func TestOutputNeedsTheCapabilityOfItsSource(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestDumpIsLoadedBetweenTheHealthChecksAndTheCommands(t *testing.T) {
+	for name, c := range map[string]struct {
+		knobs               testerKnobs
+		steps, want, output string
+	}{
+		"loads":      {steps: "health load commands", want: "a copy of db started and passed: action backup-load of task db, ping"},
+		"fails":      {knobs: testerKnobs{loadErr: errors.New("bad row: secret")}, steps: "health load", want: "nightly did not load", output: "secret"},
+		"hangs":      {knobs: testerKnobs{hangs: true}, steps: "health load", want: `timed out in the step "Loading nightly"`},
+		"fills disk": {knobs: testerKnobs{hangs: true, fillsDisk: true}, steps: "health load", want: "node a is running out of disk space"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c.knobs.dump = true
+				w := newTesterWorld(t, c.knobs)
+				w.addService(cluster.Action{Name: "backup-load", Command: "load"})
+				v := *w.data()
+				v.Parameters = map[string]string{"uid": "70", "other": "x"}
+				w.mustApply(&state.UpsertVolume{Volume: &v, Seen: v.ModifyIndex})
+				w.request(w.data(), api.BackupTestRequest{Command: []string{"query"}})
+				for v := range w.Snapshot().Volumes("default") {
+					if v.IsBackupTest() && (v.Parameters["uid"] != "70" || len(v.Parameters) != 1) {
+						t.Errorf("the scratch volume has the parameters %v, want only the original's owner", v.Parameters)
+					}
+				}
+				w.startCopy()
+				pass(time.Hour)
+				status := w.status(v.ID)
+				r := status.Result
+				if got := cmp.Or(r.Error, testrestore.Describe(r)); !strings.Contains(got, c.want) || strings.Contains(got, "secret") {
+					t.Errorf("result = %q, want %q", got, c.want)
+				}
+				if steps := strings.Join(w.steps, " "); steps != c.steps || !strings.Contains(status.Output, c.output) {
+					t.Errorf("ran %q with the output %q, want %q and %q", steps, status.Output, c.steps, c.output)
+				}
+				if failed := w.data().History().Tests.Failed; (failed != nil) != (r.Error != "") {
+					t.Errorf("stored the failure %+v after the error %q", failed, r.Error)
+				}
+			})
+		})
+	}
+}
+
+func TestFallbackToASampleClearsOnlyAFailureToRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTesterWorld(t, testerKnobs{})
+		w.addService() // its copy is never placed
+		unreadable, noSpace := testerKnobs{readErr: errors.New("corrupt")}, testerKnobs{full: true}
+		for i, step := range []struct {
+			knobs           testerKnobs
+			sample, problem bool
+		}{
+			{knobs: unreadable, problem: true}, {knobs: noSpace},
+			{problem: true}, {knobs: noSpace, problem: true},
+			{knobs: unreadable, problem: true}, {knobs: noSpace, problem: true},
+			{sample: true},
+		} {
+			w.set(step.knobs)
+			w.request(w.data(), api.BackupTestRequest{Sample: step.sample})
+			if pass(time.Hour); (w.data().History().Tests.Failed != nil) != step.problem {
+				t.Errorf("after step %d, %+v, the failure is %+v", i, step, w.data().History().Tests.Failed)
+			}
+		}
+	})
+}
+
+func TestJobIsRemovedAlsoWithoutItsScratchVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTesterWorld(t, testerKnobs{})
+		w.addService()
+		w.request(w.data(), api.BackupTestRequest{})
+		for v := range w.Snapshot().Volumes("default") {
+			if v.IsBackupTest() {
+				w.mustApply(&state.DeleteVolume{ID: v.ID})
+			}
+		}
+		if pass(time.Hour); w.hasTestJob() {
+			t.Error("the test's job is left")
+		}
+	})
+}
+
+func TestNodeFailureIsNotAFailureOfTheBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTesterWorld(t, testerKnobs{})
+		w.addService()
+		w.request(w.data(), api.BackupTestRequest{})
+		w.markDown(nodeA)
+		pass(10 * time.Second)
+		if r, failed := w.status(w.data().ID).Result, w.data().History().Tests.Failed; r == nil || r.Error == "" || failed != nil {
+			t.Errorf("the result is %+v, and the stored failure %+v", r, failed)
+		}
+		w.mustApply(&state.NodeStatus{ID: nodeA, Status: cluster.NodeStatusReady})
+		synctest.Wait()
+		w.checkVolumes("ready on a")
+	})
 }
