@@ -103,7 +103,8 @@ func TestEveryRouteChecksCallerKind(t *testing.T) {
 				if got != c.want {
 					t.Fatalf("%s: %+v, want %+v", c.name, got, c.want)
 				}
-				want := c.may.userRoutes || c.may.server && (route == api.AllocStats || route == api.IngressCount)
+				want := c.may.userRoutes || c.may.server &&
+					(route == api.AllocStats || route == api.IngressCount || route == api.VolumeDataWrite || route == api.FSLogs)
 				switch route.Needs {
 				case api.ActAsNode:
 					want = c.may.self == arg

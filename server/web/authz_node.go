@@ -55,6 +55,8 @@ func authorizeCallerKind(c Caller, route api.Route, arg string) error {
 		return nil
 	case c.Server && (route == api.AllocStats || route == api.IngressCount): // the leader's autoscaler asks another server's node
 		return nil
+	case c.Server && (route == api.VolumeDataWrite || route == api.FSLogs): // so does a test restore
+		return nil
 	case !c.Node.IsZero():
 		return cluster.Errorf(cluster.CodeForbidden, "Permission denied: node %s used its node identity on a route for users: "+
 			"if a user sent the request through its agent, that agent is older than this server: upgrade it, or use a server's agent", c.Node)
