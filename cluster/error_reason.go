@@ -12,12 +12,13 @@ type ErrorReason string
 
 // Error reasons. The values are part of the HTTP API.
 const (
-	ErrorJobModified      ErrorReason = "job_modified"      // the job does not have the expected modify index
-	ErrorMalformedToken   ErrorReason = "malformed_token"   // a bootstrap token is not a UUID
-	ErrorIdentityRequired ErrorReason = "identity_required" // no given age identity decrypts the backup
-	ErrorImageUnresolved  ErrorReason = "image_unresolved"  // the node was reached, but cannot resolve the image
-	ErrorUnlimitedMemory  ErrorReason = "unlimited_memory"  // a quota requires a memory limit that a task lacks
-	ErrorUnknownRoute     ErrorReason = "unknown_route"     // the agent's version lacks the route
+	ErrorJobModified      ErrorReason = "job_modified"       // the job does not have the expected modify index
+	ErrorMalformedToken   ErrorReason = "malformed_token"    // a bootstrap token is not a UUID
+	ErrorIdentityRequired ErrorReason = "identity_required"  // no given age identity decrypts the backup
+	ErrorImageUnresolved  ErrorReason = "image_unresolved"   // the node was reached, but cannot resolve the image
+	ErrorUnlimitedMemory  ErrorReason = "unlimited_memory"   // a quota requires a memory limit that a task lacks
+	ErrorUnknownRoute     ErrorReason = "unknown_route"      // the agent's version lacks the route
+	ErrorBackupInProgress ErrorReason = "backup_in_progress" // the volume is being backed up
 )
 
 // HeaderErrorReason is the response header that carries an [ErrorReason].

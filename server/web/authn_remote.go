@@ -62,6 +62,7 @@ func WriteError(w http.ResponseWriter, err error) {
 	code := cluster.CodeOf(err)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set(cluster.HeaderError, string(code))
+	cluster.SetErrorHeaders(w.Header(), err)
 	w.WriteHeader(statusOf(err))
 	io.WriteString(w, err.Error())
 }

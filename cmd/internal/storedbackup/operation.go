@@ -5,6 +5,7 @@ package storedbackup
 import (
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/agekeys"
@@ -14,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/internal/storage/resticspec"
 	"github.com/cluster/cluster/internal/storage/volumestatus"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -125,9 +127,18 @@ func (o operation) start(c *cli.Context) (*api.VolumeOperation, error) {
 	return nil, err
 }
 
-// run starts the operation, waits until it has finished, and returns its error, if any.
+// run starts the operation after any current backup, waits until it has finished, and returns its error, if any.
 func (o operation) run(c *cli.Context, label string) (*api.VolumeOperation, error) {
 	started, err := o.start(c)
+	for first := true; cluster.ReasonOf(err) == cluster.ErrorBackupInProgress; first = false {
+		if first {
+			c.Out.Warn("waiting for the volume's current backup to finish")
+		}
+		if !timeutil.Sleep(c.Ctx(), time.Second) {
+			return nil, err
+		}
+		started, err = o.start(c)
+	}
 	if err != nil {
 		return nil, err
 	}

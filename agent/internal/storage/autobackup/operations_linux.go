@@ -111,8 +111,12 @@ func (o *Operations) reserve(v cluster.Volume, what string) error {
 }
 
 func (o *Operations) reserveLocked(v cluster.Volume, what string) error {
-	if other := o.busy[v.ID]; other != "" {
-		return cluster.Errorf(cluster.CodeRejected, "%s of volume %q is in progress: wait until it is done", other, v.Name)
+	const format = "%s of volume %q is in progress: wait until it is done"
+	switch other := o.busy[v.ID]; other {
+	case scheduledBackup, requestedBackup:
+		return cluster.ErrorBackupInProgress.Errorf(cluster.CodeRejected, format, other, v.Name)
+	case requestedRestore:
+		return cluster.Errorf(cluster.CodeRejected, format, other, v.Name)
 	}
 	if o.busy == nil {
 		o.busy, o.latest, o.failing = map[cluster.ID]string{}, map[cluster.ID]*operation{}, map[cluster.ID]bool{}
@@ -135,8 +139,12 @@ func (o *Operations) takeWritten() (written []writtenBackup) {
 	return written
 }
 
-// scheduledBackup is the entry in busy while the schedule works on a volume.
-const scheduledBackup = "a scheduled backup"
+// The entries in busy.
+const (
+	scheduledBackup  = "a scheduled backup" // or any other work of the schedule
+	requestedBackup  = "a backup"
+	requestedRestore = "a restore"
+)
 
 // awaitSchedule waits briefly while the schedule works on the volume, because it often only checks
 // whether a backup is due.
@@ -153,9 +161,9 @@ func (o *Operations) awaitSchedule(v cluster.Volume) {
 
 // start runs do in the background as the volume's operation.
 func (o *Operations) start(v cluster.Volume, state api.VolumeOperation, do func(*operation) (warning string, err error)) (*operation, error) {
-	what, group := "a backup", &o.backups
+	what, group := requestedBackup, &o.backups
 	if state.Restore {
-		what, group = "a restore", &o.restores
+		what, group = requestedRestore, &o.restores
 	}
 	o.awaitSchedule(v)
 	o.mu.Lock()
@@ -225,6 +233,9 @@ func (env *operationEnv) backUp(v cluster.Volume, plan volumePlan, at time.Time,
 	if err == nil {
 		op.bytes.Store(written.bytes)
 		op.pause.Store(int64(written.pause))
+		if p := plan.policy; !p.Off {
+			env.tracker.setDue(v.ID, newTimetable(p.Interval, p.Cron, p.TimeZone), at, at)
+		}
 		env.report(env.ctx, v, plan.result(to.Location(plan.backupName(v, at)), at, written))
 	}
 	return err

@@ -133,9 +133,14 @@ func TestSlowBackupContinuesAndSatisfiesTheSchedule(t *testing.T) {
 			t.Fatalf("got %+v, %v; want a running operation", op, err)
 		}
 		_, err = s.CreateStoredBackup(t.Context(), s.volume.ID)
-		wantError(t, err, `a backup of volume "data" is in progress`)
+		if wantError(t, err, `a backup of volume "data" is in progress`); cluster.ReasonOf(err) != cluster.ErrorBackupInProgress {
+			t.Errorf("the reason is %q", cluster.ReasonOf(err))
+		}
 		poll() // it is due, but must wait
 		<-time.After(2 * time.Minute)
+		if due := s.runner.tracker.status(s.volume.ID).Due; !due.Equal(op.Started.Add(time.Hour)) {
+			t.Errorf("before the next poll, a backup is due at %v", due)
+		}
 		poll()
 		stored, err := s.StoredBackups(t.Context(), s.volume.ID)
 		if err != nil || len(stored.Backups) != 2 || stored.Backups[0].Name != op.Backup || stored.Operation.Running() || !stored.Due.Equal(op.Started.Add(time.Hour)) || stored.Schedule != "every 1h" {
