@@ -124,7 +124,10 @@ func Print(c *cli.Context, stored *api.StoredBackups) error {
 	if !stored.Due.IsZero() {
 		list = append(list, cli.Pair{Key: "Next Backup", Value: c.Out.Timestamp(stored.Due.UnixNano())})
 	}
-	c.Out.Pairs(append(list, cli.Pair{Key: "Encrypted To", Value: strings.Join(stored.Recipients, ", ")}))
+	if stored.Format != api.FormatRestic && (len(stored.Backups) == 0 || stored.Backups[0].Format != api.FormatRestic) {
+		list = append(list, cli.Pair{Key: "Encrypted To", Value: strings.Join(stored.Recipients, ", ")})
+	}
+	c.Out.Pairs(list)
 	c.Out.Heading("Backups")
 	if len(stored.Backups) == 0 {
 		c.Out.Line("No backups")

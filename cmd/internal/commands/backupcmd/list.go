@@ -143,8 +143,7 @@ func listFiles(c *cli.Context, client *api.Client) error {
 	}
 	files, rows := []backupFile{}, [][]string{{"Mode", "Owner", "Size", "Modified", "Path"}}
 	for _, f := range found {
-		kind := "-dlpcb"[max(0, slices.Index([]byte{tar.TypeReg, tar.TypeDir, tar.TypeSymlink, tar.TypeFifo, tar.TypeChar, tar.TypeBlock}, f.Type))]
-		mode := string(kind) + fs.FileMode(f.Mode).Perm().String()[1:]
+		mode := formatMode(f.Type, f.Mode)
 		files = append(files, backupFile{string(f.Name), mode, f.UID, f.GID, f.Size, time.Unix(0, f.ModTime)})
 		rows = append(rows, []string{mode, fmt.Sprintf("%d:%d", f.UID, f.GID), termfmt.Bytes(f.Size), c.Out.Timestamp(f.ModTime), string(f.Name)})
 	}
@@ -157,4 +156,20 @@ func listFiles(c *cli.Context, client *api.Client) error {
 		c.Out.Table(rows)
 	}
 	return nil
+}
+
+// formatMode returns a tar type and a Unix mode as ls shows them.
+func formatMode(tarType byte, mode int64) string {
+	text := []byte(fs.FileMode(mode).Perm().String())
+	text[0] = "-dlpcb"[max(0, slices.Index([]byte{tar.TypeReg, tar.TypeDir, tar.TypeSymlink, tar.TypeFifo, tar.TypeChar, tar.TypeBlock}, tarType))]
+	for i, letters := range []string{"sS", "sS", "tT"} { // setuid, setgid and sticky
+		switch execute := &text[3+3*i]; {
+		case mode&(0o4000>>i) == 0:
+		case *execute == 'x':
+			*execute = letters[0]
+		default:
+			*execute = letters[1]
+		}
+	}
+	return string(text)
 }

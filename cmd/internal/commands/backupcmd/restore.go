@@ -108,6 +108,8 @@ func planRestores(c *cli.Context, client *api.Client, selected selection) (steps
 		return nil, err
 	}
 	choice.Overwrites = c.Bool("replace")
+	var earlier earlierVolumes
+	defer earlier.warn(c)
 	for _, source := range selected.sources {
 		stored, err := storedbackup.List(c, client, source)
 		if selected.project != "" && (cluster.CodeOf(err) == cluster.CodeNotFound || err == nil && len(stored.Backups) == 0) {
@@ -120,7 +122,7 @@ func planRestores(c *cli.Context, client *api.Client, selected selection) (steps
 		if path != "." {
 			step.path = path
 		}
-		if step.backup, err = chooseFrom(c, source, stored.Backups, choice); err != nil {
+		if step.backup, err = chooseFrom(c, source, stored.Backups, choice, &earlier); err != nil {
 			return nil, err
 		}
 		if step.name, err = targetName(source.Name, selected.project, c.String("to")); err != nil {

@@ -87,6 +87,9 @@ func backUpMember(c *cli.Context, client *api.Client, source storedbackup.Source
 		!storedbackup.IsFromTheFuture(time.Unix(0, b.At), started) {
 		at := time.Unix(0, b.At)
 		op := &api.VolumeOperation{Backup: path.Base(b.Place), Started: at, Finished: at, Bytes: b.Bytes}
+		if newest := source.Volume.History().Newest; newest != nil && newest.At == b.At {
+			op.Pause = newest.Pause
+		}
 		storedbackup.PrintSaved(c, client, source.Volume, op)
 		return op, nil
 	}

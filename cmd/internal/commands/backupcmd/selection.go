@@ -125,27 +125,50 @@ func readPath(c *cli.Context) (filetree.Name, error) {
 	return filetree.Name(name), nil
 }
 
-// chooseBackup lists the source's backups and chooses one. Unless the user has chosen, it mentions the
-// backups of a deleted volume, because a new volume's first backup is usually empty.
+// chooseBackup lists the source's backups and chooses one.
 func chooseBackup(c *cli.Context, client *api.Client, s storedbackup.Source, ch storedbackup.Choice) (api.StoredBackup, error) {
 	stored, err := storedbackup.List(c, client, s)
 	if err != nil {
 		return api.StoredBackup{}, err
 	}
-	return chooseFrom(c, s, stored.Backups, ch)
+	var earlier earlierVolumes
+	defer earlier.warn(c)
+	return chooseFrom(c, s, stored.Backups, ch, &earlier)
 }
 
-func chooseFrom(c *cli.Context, s storedbackup.Source, all []api.StoredBackup, ch storedbackup.Choice) (api.StoredBackup, error) {
+func chooseFrom(c *cli.Context, s storedbackup.Source, all []api.StoredBackup, ch storedbackup.Choice, earlier *earlierVolumes) (api.StoredBackup, error) {
 	b, err := ch.Choose(s, all, c.App.Now())
 	if err != nil {
 		return b, fmt.Errorf("choose a backup of volume %q: %w", s.Name, err)
 	}
-	earlier := slices.IndexFunc(all, func(b api.StoredBackup) bool { return b.Origin != "" })
-	if b.Origin == "" && earlier >= 0 && ch.Name == "" && ch.At.IsZero() {
-		c.Out.Warn("using the newest backup of the current volume %q: for the data of an earlier volume with that name, add -at %s",
-			s.Name, all[earlier].At.UTC().Format(time.RFC3339))
+	if b.Origin == "" && ch.Name == "" && ch.At.IsZero() {
+		earlier.add(s.Name, all)
 	}
 	return b, nil
+}
+
+// earlierVolumes has the names whose newest backup is used, although a deleted volume has backups too. A new
+// volume's first backup is usually empty.
+type earlierVolumes struct {
+	names  []string
+	newest time.Time // of the deleted volumes' backups, so that it selects the last one of each
+}
+
+func (e *earlierVolumes) add(name string, newestFirst []api.StoredBackup) {
+	i := slices.IndexFunc(newestFirst, func(b api.StoredBackup) bool { return b.Origin != "" })
+	if i < 0 {
+		return
+	}
+	if e.names = append(e.names, name); newestFirst[i].At.After(e.newest) {
+		e.newest = newestFirst[i].At
+	}
+}
+
+func (e *earlierVolumes) warn(c *cli.Context) {
+	if len(e.names) > 0 {
+		c.Out.Warn("using the newest backup of the current %s: for the data from before the deletion, add -at %s",
+			strings.Join(e.names, " and "), e.newest.UTC().Format(time.RFC3339))
+	}
 }
 
 // readIdentity returns the private keys of -identity. If there are none and they are needed, it prompts.

@@ -37,3 +37,13 @@ func TestProjectHasEachDeletedNameOnce(t *testing.T) {
 		t.Errorf("volumes = %+v, want none, because a volume has the name", got)
 	}
 }
+
+func TestOneTimeSelectsTheDeletedVolumesOfAProject(t *testing.T) {
+	var earlier earlierVolumes
+	for name, deleted := range map[string]int64{"data": 10, "files": 20, "log": 15} {
+		earlier.add(name, []api.StoredBackup{{At: time.Unix(30, 0)}, {At: time.Unix(deleted, 0), Origin: api.OriginDeleted}})
+	}
+	if earlier.add("new", []api.StoredBackup{{At: time.Unix(30, 0)}}); len(earlier.names) != 3 || earlier.newest.Unix() != 20 {
+		t.Errorf("got %+v, want three volumes up to second 20", earlier)
+	}
+}
