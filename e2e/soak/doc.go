@@ -4,8 +4,9 @@
 // # Rounds
 //
 // A round runs several lanes at once: one for each application (a Compose project, Kubernetes
-// manifests, a job file and a Git project), and a shared one for volumes, nodes, images and keys. In
-// some rounds a fault strikes. A command that is neither interrupted nor disturbed must succeed.
+// manifests, a job file and a Git project), a shared one for volumes, nodes, images and keys, and
+// one for stored backups, which a schedule also makes and tests. In some rounds a fault strikes. A
+// command that is neither interrupted nor disturbed must succeed.
 // After the round, the test repeats each application's last command if that has failed, as the
 // manual advises, and then waits for the invariants. At the end it removes everything, and looks
 // for leftovers.

@@ -73,7 +73,9 @@ func (s *soak) inject(f *fault) error {
 	s.lossy[s.round] = !f.keepsTasks
 	s.journal.note("FAULT: %s", f.name)
 	defer s.journal.note("the fault has ended")
-	return f.run(lane)
+	err := f.run(lane)
+	s.overdueFrom = time.Now().Add(time.Minute)
+	return err
 }
 
 // pause lets the operations of the other lanes go on.

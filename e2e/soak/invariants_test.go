@@ -33,12 +33,16 @@ type invariant struct {
 
 var invariants = []invariant{
 	{"restored volumes can be deleted", (*soak).deleteRestoredVolumes},
+	{"no task is frozen", (*soak).checkNothingIsFrozen},
 	{"what was deployed runs", (*soak).checkProcesses},
 	{"each ingress serves what was deployed", (*soak).checkRoutes},
 	{"acknowledged records are stored", (*soak).checkRecords},
 	{"the Kubernetes Job has run", (*soak).checkJobHasRun},
 	{"the cron job keeps running", (*soak).checkCronJobRuns},
 	{"built images are available", (*soak).checkImages},
+	{"backups have their data until they expire", (*soak).checkBackups},
+	{"a failed test restore passes when it is repeated", (*soak).repeatFailedTests},
+	{"no test restore is left", (*soak).checkNoTestIsLeft},
 	{"no problems are listed", (*soak).checkNoProblems},
 }
 
@@ -61,13 +65,18 @@ func (s *soak) checkHistory() {
 }
 
 // containersOf returns the identities of the running containers of a service, or of all for "".
-func containersOf(service string) (identities []string) {
+func containersOf(service string) []string { return findContainers(service, false) }
+
+// findContainers is containersOf for either the services, or their copies in test restores.
+func findContainers(service string, inTest bool) (identities []string) {
 	processes, _ := filepath.Glob("/proc/[0-9]*")
 	for _, process := range processes {
 		line, _ := os.ReadFile(process + "/cmdline") // it may have exited
 		if name, ok := bytes.CutPrefix(line, []byte("/workload\x00serve\x00")); ok && (service == "" || string(name) == service+"\x00") {
 			identity, _ := os.ReadFile(process + "/root/identity")
-			identities = append(identities, string(identity))
+			if env, _ := os.ReadFile(process + "/environ"); len(env) > 0 && bytes.Contains(env, []byte(testInfix)) == inTest {
+				identities = append(identities, string(identity))
+			}
 		}
 	}
 	slices.Sort(identities)
@@ -186,14 +195,16 @@ func (s *soak) checkImages(context.Context) error {
 }
 
 // checkNoProblems follows the invariants which show that all is well. A launch that was missed during
-// a fault is listed until the next one, by design.
+// a fault is listed until the next one, by design. A backup is overdue after a step of the clocks,
+// until its node's next poll and report. To save that time, it counts only from overdueFrom on.
 func (s *soak) checkNoProblems(ctx context.Context) error {
 	list, err := s.api().Problems(ctx, api.Query{})
 	if err != nil {
 		return err
 	}
 	for _, p := range list.Problems {
-		if p.Code != api.ProblemPeriodicMissed || s.faults == 0 {
+		expected := p.Code == api.ProblemPeriodicMissed && s.faults > 0 || p.Code == api.ProblemBackupOverdue && time.Now().Before(s.overdueFrom)
+		if !expected {
 			err = errors.Join(err, fmt.Errorf("all services work, but there is the problem %s: %s", p.Code, p.Title))
 		}
 	}

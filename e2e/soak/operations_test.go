@@ -19,7 +19,7 @@ import (
 // operation is a few commands, and their effect on the model.
 type operation struct {
 	name   string
-	apps   string          // the applications that it applies to; "" for the shared lane
+	apps   string          // the applications that it applies to, or backupLane; "" for the shared lane
 	weight int             // how often it is chosen, relative to the others that are possible
 	when   func(*app) bool // nil means always
 	run    func(*step) error
@@ -57,6 +57,11 @@ var operations = []operation{
 	{name: "root key rotation", weight: 1, run: serverCommand("operator root keyring rotate")},
 	{name: "gossip key rotation", weight: 1, run: serverCommand("operator gossip keyring rotate")},
 	{name: "garbage collection", weight: 1, run: command("operator api -X PUT /v1/system/gc")},
+
+	{name: "backup policy", apps: backupLane, weight: 2, run: setBackupPolicy},
+	{name: "backup run", apps: backupLane, weight: 1, run: func(s *step) error { _, err := s.runBackup(); return err }},
+	{name: "backup restore", apps: backupLane, weight: 2, run: restoreBackup},
+	{name: "backup test", apps: backupLane, weight: 2, run: testBackup},
 }
 
 func isRunning(a *app) bool   { return a.pending == nil && a.state == running }
@@ -71,13 +76,12 @@ func isDeployable(a *app) bool {
 	return a.name != "news" || a.pending == nil && a.state != stopped
 }
 
-// choose returns a random operation that is possible for an application, or for the shared lane if
-// that is nil. It returns nil if there is none.
-func (s *step) choose(a *app) *operation {
+// choose returns a random operation that is possible in the lane, or nil if there is none.
+func (s *step) choose(lane string) *operation {
 	var possible []*operation
 	for i := range operations {
 		o := &operations[i]
-		applies := a == nil && o.apps == "" || a != nil && slices.Contains(strings.Fields(o.apps), a.name) && (o.when == nil || o.when(a))
+		applies := slices.Contains(strings.Split(o.apps, " "), lane) && (o.when == nil || o.when(s.app))
 		if applies && s.isSelected(o.name) {
 			possible = append(possible, slices.Repeat([]*operation{o}, o.weight)...)
 		}

@@ -3,6 +3,7 @@
 package soak
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -65,6 +66,11 @@ type soak struct {
 	records *recordLog
 	images  map[string]bool // the tags that `image build` has confirmed, and that no job uses
 
+	destinations []string
+	backups      []*savedBackup // until they expire
+	wasDisturbed bool           // a fault or a disturbing operation has occurred
+	overdueFrom  time.Time      // see checkNoProblems
+
 	round      int
 	lastFault  *fault       // the fault of this round, or nil
 	lossy      map[int]bool // the rounds whose fault can have made the cluster repeat finished work
@@ -98,6 +104,7 @@ func TestSoak(t *testing.T) {
 	defer s.printTotals()
 
 	must(t, s.registerCronJobs())
+	must(t, s.setUpBackups())
 	for _, a := range s.apps {
 		a.pending = a.deployNew
 	}
@@ -109,7 +116,9 @@ func TestSoak(t *testing.T) {
 		s.settle()
 	}
 	stopWriter()
-	s.lastFault = nil
+	s.lastFault, s.overdueFrom = nil, time.Time{}
+	s.verify(invariant{"no problems remain", (*soak).checkNoProblems})
+	s.verify(invariant{"restic keeps no mirror of a deleted volume", (*soak).checkMirrors})
 	s.journal.note("remove everything")
 	s.removeEverything()
 	s.verify(invariant{"no leftovers", (*soak).checkLeftovers})
@@ -129,7 +138,7 @@ func (s *soak) runRound() {
 
 	// The shared operation is chosen first, because it decides whether the others may fail.
 	shared := s.newStep()
-	sharedOperation := shared.choose(nil)
+	sharedOperation := shared.choose("")
 	disturbed := s.lastFault != nil && !s.lastFault.waits || sharedOperation != nil && sharedOperation.disturbs
 	var lanes sync.WaitGroup
 	lanes.Go(func() { shared.perform(sharedOperation, s.lastFault != nil && !s.lastFault.waits) })
@@ -138,10 +147,13 @@ func (s *soak) runRound() {
 		lane.app = a
 		lanes.Go(func() {
 			for range 1 + lane.rng.IntN(2) {
-				lane.perform(lane.choose(a), disturbed)
+				lane.perform(lane.choose(a.name), disturbed)
 			}
 		})
 	}
+	backups := s.newStep()
+	lanes.Go(func() { backups.perform(backups.choose(backupLane), disturbed) })
+	s.wasDisturbed = s.wasDisturbed || disturbed || s.lastFault != nil
 	var err error
 	if f := s.lastFault; f != nil {
 		if f.waits {
@@ -184,11 +196,17 @@ func (s *soak) finishPending() error {
 // describes the cluster.
 func (s *soak) verify(i invariant) {
 	started := time.Now()
-	if err := s.await(i.name, func(ctx context.Context) error { return i.check(s, ctx) }); err != nil {
+	var last error
+	err := s.await(i.name, func(ctx context.Context) error {
+		err := i.check(s, ctx)
+		last = cmp.Or(err, last)
+		return err
+	})
+	if err != nil {
 		s.fatal(i.name, err)
 	}
 	if waited := time.Since(started); waited > 2*time.Second {
-		s.journal.note("waited %v until %s", waited.Round(time.Second), i.name)
+		s.journal.note("waited %v until %s (last error: %v)", waited.Round(time.Second), i.name, last)
 	}
 }
 
