@@ -59,6 +59,7 @@ type restoreStep struct {
 	namespace, name string        // of the target
 	target          *api.VolumeView
 	original        api.BackupVolume // zero if the servers do not know it
+	lacksLoader     bool             // the backup is a dump, and no task runs that could load it
 }
 
 // restoreVolumes plans all volumes before it changes the first.
@@ -76,8 +77,13 @@ func restoreVolumes(c *cli.Context, client *api.Client) error {
 		return err
 	}
 	var done []*api.VolumeOperation
+	var later []string
 	nodes := map[cluster.ID]cluster.ID{} // see prepareTarget
 	for _, step := range steps {
+		if step.lacksLoader { // files need stopped tasks and dumps running ones, so a project can take two rounds
+			later = append(later, step.command())
+			continue
+		}
 		op, err := step.run(c, client, identity, nodes)
 		if err != nil && len(done) > 0 {
 			return fmt.Errorf("%w: only %d of the project's %d volumes were restored: run the command again with -replace", err, len(done), len(steps))
@@ -87,6 +93,9 @@ func restoreVolumes(c *cli.Context, client *api.Client) error {
 		done = append(done, op)
 	}
 	switch {
+	case len(later) > 0:
+		return fmt.Errorf("restore %q: %d of %d volumes were restored, because only a running task can load a dump: "+
+			"start the job or project, and then run:\n  %s", cli.TruncateInput(c.Args().First()), len(done), len(steps), strings.Join(later, "\n  "))
 	case !c.WantsStructured():
 		return nil
 	case selected.project == "":
@@ -136,7 +145,7 @@ func planRestores(c *cli.Context, client *api.Client, selected selection) (steps
 		} else if err == nil && step.loadsDump() {
 			err = errNoLoader
 		}
-		if err != nil {
+		if step.lacksLoader = err == errNoLoader; err != nil && !step.lacksLoader {
 			return nil, fmt.Errorf("restore volume %q: nothing was changed: %w", cli.TruncateInput(step.name), err)
 		}
 		steps = append(steps, step)
@@ -182,8 +191,23 @@ func (s restoreStep) findTarget(c *cli.Context, client *api.Client) (*api.Volume
 
 func (s restoreStep) loadsDump() bool { return s.backup.Dump && s.path == "" }
 
-var errNoLoader = errors.New("its backup is a dump, which the running task loads: start the job or project, " +
-	"and then restore this volume with -replace")
+var errNoLoader = errors.New("no running task can load the dump")
+
+// command returns the command for the step alone. It names the backup, because the started task will add
+// a dump of its empty database.
+func (s restoreStep) command() string {
+	words := []string{"cluster", "backup", "restore", "-replace"}
+	if s.source.Namespace != cluster.DefaultNamespace {
+		words = append(words, "-namespace", cluster.ShellWord(s.source.Namespace))
+	}
+	if s.namespace != s.source.Namespace {
+		words = append(words, "-to-namespace", cluster.ShellWord(s.namespace))
+	}
+	if s.name != s.source.Name {
+		words = append(words, "-to", cluster.ShellWord(s.name))
+	}
+	return strings.Join(append(words, cluster.ShellWord(s.source.Name), cluster.ShellWord(s.backup.Name)), " ")
+}
 
 // checkTarget refuses what the node would refuse only after other volumes have been restored, and keeps a
 // path from being overwritten by accident.
