@@ -301,23 +301,41 @@ func TestFailedRunsDoNotCountAsBackups(t *testing.T) {
 
 func TestBackupRecoversFromLostData(t *testing.T) {
 	t.Parallel()
-	v := newPlainVolume(t)
-	v.write("a", 1<<20)
-	settle()
-	first := v.backUp()
-	packs, _ := filepath.Glob(v.Location() + "/data/*/*")
-	for _, pack := range packs {
-		if sizeOf(t, pack) > 1<<20 {
-			check(t, os.Remove(pack))
-		}
+	for name, damageAndRepair := range map[string]func(v *testVolume, pack string){
+		"missing": func(v *testVolume, pack string) {
+			check(v.t, os.Remove(pack))
+			v.restic("repair", "index")
+		},
+		"damaged": func(v *testVolume, pack string) {
+			content, err := os.ReadFile(pack)
+			check(v.t, err)
+			clear(content[4096:8192])
+			check(v.t, os.Remove(pack), os.WriteFile(pack, content, 0o400))
+			check(v.t, v.run(v.t.Context(), invocation{args: []string{"repair", "packs", filepath.Base(pack)}, dir: v.t.TempDir()}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			v := newPlainVolume(t)
+			v.write("a", 1<<20)
+			settle()
+			first, before := v.backUp(), describeTree(t, v.dir)
+			packs, _ := filepath.Glob(v.Location() + "/data/*/*")
+			for _, pack := range packs {
+				if sizeOf(t, pack) > 1<<20 {
+					damageAndRepair(v, pack)
+				}
+			}
+			_, err := v.Restore(t.Context(), first.ID, ".", func(int64) {})
+			wantError(t, err, "restic restore")
+			_, err = v.tryBackup(t.Context()) // restic would store the stub's zeros instead
+			wantError(t, err, "the next backup reads all files")
+			v.backUp()
+			if v.restic("check", "--read-data"); v.describe(first) != before {
+				t.Error("the earlier backup is not whole again")
+			}
+		})
 	}
-	v.restic("repair", "index")
-	_, err := v.Restore(t.Context(), first.ID, ".", func(int64) {})
-	wantError(t, err, "restic restore")
-	_, err = v.tryBackup(t.Context()) // restic would store the stub's zeros instead
-	wantError(t, err, "the next backup reads all files")
-	v.backUp()
-	v.restic("check", "--read-data")
 }
 
 func TestFullDestinationLosesNoBackup(t *testing.T) {
