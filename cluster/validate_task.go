@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/cluster/cluster/internal/policy/backupaction"
 )
 
 func (v *validator) task(at Path, g *TaskGroup, t *Task) {
@@ -34,10 +36,10 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	v.lifecycle(at.Field("lifecycle"), t.Lifecycle)
 	v.schedule(at.Field("schedule"), t.Schedule)
 	v.actions(at, t.Actions)
-	if t.Action("backup-dump") != nil {
+	if t.Action(backupaction.Dump) != nil {
 		v.warn(len(g.WrittenVolumes(t)) > 1, at, "the action backup-dump has no effect, because the task writes to several "+
 			"persistent volumes, so their files are backed up instead: mount all but one read-only")
-		v.warn(t.Action("backup-load") == nil, at, "the task has no action backup-load, so its dumps can only be downloaded: add one")
+		v.warn(t.Action(backupaction.Load) == nil, at, "the task has no action backup-load, so its dumps can only be downloaded: add one")
 	}
 	v.hooks(at, "post_start", g, t, t.PostStart)
 	v.hooks(at, "pre_stop", g, t, t.PreStop)

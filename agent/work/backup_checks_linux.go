@@ -23,6 +23,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/files/diskio"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 	"github.com/cluster/cluster/internal/storage/backupstream"
 	"github.com/cluster/cluster/internal/storage/testrestore"
 	"github.com/cluster/cluster/internal/timeutil"
@@ -92,8 +93,8 @@ func (c *backupChecker) check(ctx context.Context, checks testrestore.Checks) er
 		return c.checkRunning()
 	}
 	for _, t := range c.run.record().group().Tasks {
-		if t.IsLongRunning() && t.Action(testrestore.Action) != nil {
-			if err := c.runCommand(ctx, "action "+testrestore.Action+" of task "+t.Name, t.Name, execRequest{action: testrestore.Action}); err != nil {
+		if t.IsLongRunning() && t.Action(backupaction.Test) != nil {
+			if err := c.runCommand(ctx, "action "+backupaction.Test+" of task "+t.Name, t.Name, execRequest{action: backupaction.Test}); err != nil {
 				return err
 			}
 		}

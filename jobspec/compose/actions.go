@@ -7,7 +7,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 )
 
 func (t *taskBuilder) backupActions() {
@@ -15,7 +15,7 @@ func (t *taskBuilder) backupActions() {
 		return
 	}
 	commands := t.serviceExtension(t.service).actions
-	for _, name := range project.BackupActions {
+	for _, name := range backupaction.All {
 		switch {
 		case commands[name] == nil:
 		case !t.mountsVolume:

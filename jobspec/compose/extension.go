@@ -11,7 +11,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 )
 
 const extensionKey = "x-cluster"
@@ -23,11 +23,11 @@ type extension struct {
 	port       int      // that the route leads to; 0: the service's first
 	node, pool string
 	paths      string              // see Input.Paths
-	actions    map[string][]string // the commands of project.BackupActions
+	actions    map[string][]string // the commands of backupaction.All
 }
 
 // serviceExtensionKeys are the keys of a service's extension.
-var serviceExtensionKeys = slices.Concat([]string{"host", "port", "node", "pool"}, project.BackupActions)
+var serviceExtensionKeys = slices.Concat([]string{"host", "port", "node", "pool"}, backupaction.All)
 
 // serviceExtension returns the service's settings over the project's.
 func (t *translator) serviceExtension(s types.ServiceConfig) extension {
@@ -58,7 +58,7 @@ func (t *translator) readExtension(at []string, all types.Extensions) (x extensi
 			t.fail(key, "unknown key: at the top level, the keys are node, pool and paths")
 		case !slices.Contains(serviceExtensionKeys, name):
 			t.fail(key, "unknown key: the keys are %s", strings.Join(serviceExtensionKeys, ", "))
-		case slices.Contains(project.BackupActions, name):
+		case slices.Contains(backupaction.All, name):
 			words, err := parseCommand(settings[name])
 			if err != nil {
 				t.fail(key, "%v", err)

@@ -18,7 +18,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 	"github.com/cluster/cluster/internal/project/projectdir"
 	"github.com/cluster/cluster/internal/text/sops"
 )
@@ -347,7 +347,7 @@ func (s *sources) literals() map[string]bool {
 				all[name+"="+text] = true
 			}
 			var words types.ShellCommand
-			isCommand := name == "command" || name == "entrypoint" || slices.Contains(project.BackupActions, name)
+			isCommand := name == "command" || name == "entrypoint" || slices.Contains(backupaction.All, name)
 			if isCommand && words.DecodeMapstructure(target(item).Value) == nil {
 				for _, word := range words {
 					if text, ok := unescape(word); ok {

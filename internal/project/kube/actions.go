@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 	"github.com/cluster/cluster/internal/text/hclblock"
 	"github.com/cluster/cluster/internal/text/lazy"
 )
@@ -20,8 +20,8 @@ const (
 
 // veleroHooks has the prefix of Velero's annotations for the actions that it has too.
 var veleroHooks = map[string]string{
-	"before-backup": "pre.hook.backup.velero.io/",
-	"after-backup":  "post.hook.backup.velero.io/",
+	backupaction.Before: "pre.hook.backup.velero.io/",
+	backupaction.After:  "post.hook.backup.velero.io/",
 }
 
 // freezesFileSystem matches a common Velero hook. A local volume is a directory, so here it would freeze
@@ -38,7 +38,7 @@ type podAction struct {
 // readActions returns the valid actions of a pod. containers starts with the default one.
 func (b *jobBuilder) readActions(containers []field) (actions []podAction) {
 	b.checkOwnAnnotations()
-	for _, name := range project.BackupActions {
+	for _, name := range backupaction.All {
 		command, container, refuse := b.actionAnnotations(name)
 		if !command.exists() {
 			container.noEffect("add the annotation with the command")
@@ -83,12 +83,12 @@ func (b *jobBuilder) actionAnnotations(name string) (command, container field, r
 func (b *jobBuilder) checkOwnAnnotations() {
 	isAction := func(key string) bool {
 		name, isOwn := strings.CutPrefix(strings.TrimSuffix(key, containerSuffix), ownAnnotationPrefix)
-		return isOwn && slices.Contains(project.BackupActions, name)
+		return isOwn && slices.Contains(backupaction.All, name)
 	}
 	for _, a := range b.meta.get("annotations").entries() {
 		if strings.HasPrefix(a.key(), ownAnnotationPrefix) && !isAction(a.key()) {
 			a.warn("unknown annotation, which has no effect: after %s, use one of %s", ownAnnotationPrefix,
-				strings.Join(project.BackupActions, ", "))
+				strings.Join(backupaction.All, ", "))
 		}
 	}
 	for _, a := range b.translator.root(b.object).get("metadata", "annotations").entries() {

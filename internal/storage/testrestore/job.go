@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 )
 
 // minHealthyTime is how long the copy must run without failing.
@@ -88,7 +89,9 @@ func copyTask(g *cluster.TaskGroup, t *cluster.Task) (task cluster.Task, omitted
 		template.ChangeMode, template.ChangeSignal, template.ChangeScript = "noop", "", nil
 		task.Templates = append(task.Templates, template)
 	}
-	task.Actions = slices.DeleteFunc(slices.Clone(t.Actions), func(a cluster.Action) bool { return a.Name != Action && a.Name != LoadAction })
+	task.Actions = slices.DeleteFunc(slices.Clone(t.Actions), func(a cluster.Action) bool {
+		return a.Name != backupaction.Test && a.Name != backupaction.Load
+	})
 	if task.Config, omitted = isolateConfig(t.Config); len(t.Resources.Devices) > 0 {
 		omitted = append(omitted, "devices")
 	}

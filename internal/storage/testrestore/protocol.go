@@ -8,12 +8,6 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Action is the name of the task action that every test runs once the task is healthy.
-const Action = "backup-test"
-
-// LoadAction is the name of the task action that reads a dump.
-const LoadAction = "backup-load"
-
 // CommandTimeout limits each action and command.
 const CommandTimeout = 30 * time.Minute
 

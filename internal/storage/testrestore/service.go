@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 )
 
 // Service is a task group whose container uses a volume.
@@ -67,7 +68,7 @@ func (s *Service) rank(volume string) (rank int) {
 		if s.Task.Lifecycle == nil {
 			rank |= isMain
 		}
-		if s.Task.Action(LoadAction) != nil {
+		if s.Task.Action(backupaction.Load) != nil {
 			rank |= loads
 		}
 	}
@@ -82,7 +83,7 @@ func (s *Service) Loader(volume string) string {
 	for i := range s.Group.Tasks {
 		t := &s.Group.Tasks[i]
 		written := s.Group.WrittenVolumes(t)
-		if t.HasImage() && t.IsLongRunning() && t.Action(LoadAction) != nil && len(written) == 1 && written[0].SourceFor(s.Index) == volume {
+		if t.HasImage() && t.IsLongRunning() && t.Action(backupaction.Load) != nil && len(written) == 1 && written[0].SourceFor(s.Index) == volume {
 			return t.Name
 		}
 	}

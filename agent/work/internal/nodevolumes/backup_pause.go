@@ -11,14 +11,7 @@ import (
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
-)
-
-// Tasks are frozen briefly while their volume is copied for a backup. A task that mounts the volume
-// can define actions with these names to run before and after. What the first one writes is
-// included in the copy.
-const (
-	beforeBackupAction = "before-backup"
-	afterBackupAction  = "after-backup"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 )
 
 // sharedPause is one pause for several concurrent backups, so that they show the same point in time. It
@@ -163,7 +156,7 @@ func (m *Manager) beginPause(p *sharedPause) {
 		return
 	}
 	thaw := func() error { return nil }
-	err := m.runBackupHooks(p.paused, p.volumes, beforeBackupAction)
+	err := m.runBackupHooks(p.paused, p.volumes, backupaction.Before)
 	if err == nil {
 		thaw, err = m.freeze(p.paused, p.stores, p.volumes)
 	}
@@ -182,7 +175,7 @@ func (m *Manager) beginPause(p *sharedPause) {
 		defer close(p.resumed)
 		stopWatch()
 		stopTimer()
-		p.resumeErr = errors.Join(thaw(), m.runBackupHooks(context.Background(), p.volumes, afterBackupAction))
+		p.resumeErr = errors.Join(thaw(), m.runBackupHooks(context.Background(), p.volumes, backupaction.After))
 	})
 }
 

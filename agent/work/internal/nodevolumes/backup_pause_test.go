@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 )
 
 // databaseHost runs one task with backup hooks that mounts the volumes "data" and "logs". It is also the
@@ -47,7 +48,7 @@ func (h *databaseHost) Allocs() []Alloc {
 	a.Group().Volumes["l"] = &cluster.VolumeRequest{Source: "logs"}
 	task := Task{RunAction: func(_ context.Context, action string) error { return h.record(action) },
 		Spec: &cluster.Task{Driver: "test", VolumeMounts: []cluster.VolumeMount{{Volume: "v"}},
-			Actions: []cluster.Action{{Name: beforeBackupAction}, {Name: afterBackupAction}}}}
+			Actions: []cluster.Action{{Name: backupaction.Before}, {Name: backupaction.After}}}}
 	return []Alloc{{Allocation: a, ActiveTasks: func() []Task { return []Task{task} }}}
 }
 

@@ -12,14 +12,8 @@ import (
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 	"github.com/cluster/cluster/internal/timeutil"
-)
-
-// A task that writes to exactly one persistent volume can define actions with these names. The output of
-// the first is the volume's backup, and the second reads it.
-const (
-	dumpAction = "backup-dump"
-	loadAction = "backup-load"
 )
 
 const (
@@ -45,19 +39,19 @@ func (m *Manager) taskWithAction(v cluster.Volume, action string) (task Task, fo
 // HasDump reports whether the volume's backups are currently dumps. Without a running task, its files are
 // backed up.
 func (m *Manager) HasDump(v cluster.Volume) bool {
-	_, found := m.taskWithAction(v, dumpAction)
+	_, found := m.taskWithAction(v, backupaction.Dump)
 	return found
 }
 
 // Dump runs the volume's dump command, and calls store with a directory that has its complete output. No
 // task is paused.
 func (m *Manager) Dump(ctx context.Context, v cluster.Volume, store func(dir string) error) error {
-	t, _ := m.taskWithAction(v, dumpAction)
+	t, _ := m.taskWithAction(v, backupaction.Dump)
 	errWait := cluster.Errorf(cluster.CodeUnavailable, "dump volume %q: its task is starting, unhealthy or loading a dump: %w", v.Name, ErrTaskStarting)
 	if !t.Ready {
 		return errWait
 	}
-	if _, busy := m.dumps.LoadOrStore(v.ID, dumpAction); busy {
+	if _, busy := m.dumps.LoadOrStore(v.ID, backupaction.Dump); busy {
 		return errWait
 	}
 	dump, err := m.store.WriteDump(func(to io.Writer) error {
@@ -65,11 +59,11 @@ func (m *Manager) Dump(ctx context.Context, v cluster.Volume, store func(dir str
 		defer cancel(nil)
 		stall := time.AfterFunc(dumpStallTimeout, func() { cancel(fmt.Errorf("it wrote nothing for %v", dumpStallTimeout)) })
 		defer stall.Stop()
-		return t.StreamAction(ctx, dumpAction, nil, watchedWriter{to, stall})
+		return t.StreamAction(ctx, backupaction.Dump, nil, watchedWriter{to, stall})
 	})
 	m.dumps.Delete(v.ID)
 	if err != nil {
-		return cluster.Errorf(cluster.CodeRejected, "dump volume %q: action %q of task %q: %w", v.Name, dumpAction, t.Spec.Name, err)
+		return cluster.Errorf(cluster.CodeRejected, "dump volume %q: action %q of task %q: %w", v.Name, backupaction.Dump, t.Spec.Name, err)
 	}
 	defer dump.Close()
 	return store(dump.Dir())
@@ -93,14 +87,14 @@ var errDump = errors.New("the backup is a dump")
 // becomes an empty one first, so that its task can start.
 func (m *Manager) restoreDump(ctx context.Context, v cluster.Volume, replace bool, from io.Reader, info volume.Info) (volume.Sum, error) {
 	awaited := m.awaitsRestore(v)
-	if _, found := m.taskWithAction(v, loadAction); !found && !awaited {
+	if _, found := m.taskWithAction(v, backupaction.Load); !found && !awaited {
 		return volume.Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: nothing was changed: the backup is a dump, "+
-			"but no running task has the action %s for this volume: start the job first", v.Name, loadAction)
+			"but no running task has the action %s for this volume: start the job first", v.Name, backupaction.Load)
 	} else if !replace && !awaited {
 		return volume.Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: the backup is a dump, "+
 			"which is loaded into the running task: add -replace", v.Name)
 	}
-	if _, busy := m.dumps.LoadOrStore(v.ID, loadAction); busy {
+	if _, busy := m.dumps.LoadOrStore(v.ID, backupaction.Load); busy {
 		return volume.Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: a dump is being made or loaded: wait until that is done", v.Name)
 	}
 	defer m.dumps.Delete(v.ID)
@@ -134,7 +128,7 @@ func (m *Manager) restoreDump(ctx context.Context, v cluster.Volume, replace boo
 // isLoadingDump reports whether the volume may be empty, or have part of a dump.
 func (m *Manager) isLoadingDump(v cluster.Volume) bool {
 	action, _ := m.dumps.Load(v.ID)
-	return action == loadAction
+	return action == backupaction.Load
 }
 
 func (m *Manager) awaitsRestore(v cluster.Volume) bool {
@@ -160,12 +154,12 @@ func (m *Manager) makeEmpty(ctx context.Context, v cluster.Volume) error {
 
 func (m *Manager) load(ctx context.Context, v cluster.Volume, dump io.ReadCloser) error {
 	waiting, cancel := context.WithTimeoutCause(ctx, loaderTimeout,
-		fmt.Errorf("no task with the action %s was running and healthy within %v", loadAction, loaderTimeout))
+		fmt.Errorf("no task with the action %s was running and healthy within %v", backupaction.Load, loaderTimeout))
 	defer cancel()
 	for {
-		if t, _ := m.taskWithAction(v, loadAction); t.Ready {
-			if err := t.StreamAction(ctx, loadAction, dump, nil); err != nil {
-				return fmt.Errorf("action %q of task %q: %w", loadAction, t.Spec.Name, err)
+		if t, _ := m.taskWithAction(v, backupaction.Load); t.Ready {
+			if err := t.StreamAction(ctx, backupaction.Load, dump, nil); err != nil {
+				return fmt.Errorf("action %q of task %q: %w", backupaction.Load, t.Spec.Name, err)
 			}
 			return nil
 		}

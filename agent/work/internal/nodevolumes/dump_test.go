@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 )
 
 // dumpHost runs one task that dumps the volume "data". The task starts once the volume can be opened.
@@ -31,9 +32,9 @@ type dumpHost struct {
 
 func (h *dumpHost) Allocs() []Alloc {
 	task := Task{Ready: !time.Now().Before(h.readyAt), Spec: &cluster.Task{Name: "db", VolumeMounts: []cluster.VolumeMount{{Volume: "v"}},
-		Actions: []cluster.Action{{Name: dumpAction}, {Name: loadAction}}}}
+		Actions: []cluster.Action{{Name: backupaction.Dump}, {Name: backupaction.Load}}}}
 	task.StreamAction = func(_ context.Context, action string, stdin io.ReadCloser, stdout io.Writer) error {
-		if action == dumpAction {
+		if action == backupaction.Dump {
 			io.WriteString(stdout, h.output)
 			h.inDump()
 		} else {

@@ -88,7 +88,7 @@ type sharedState struct {
 	clusterID cluster.ID
 
 	failed     sync.Map // the IDs of the volumes that have failed since the agent started
-	dumps      sync.Map // by volume ID: dumpAction or loadAction, while that is in progress
+	dumps      sync.Map // by volume ID: backupaction.Dump or backupaction.Load, while that is in progress
 	migrations volumeMigrations
 	userFrozen sync.Map              // the IDs of the tasks that users have frozen
 	freezeMu   sync.Mutex            // held while tasks are frozen for a backup

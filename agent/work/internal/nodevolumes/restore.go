@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -39,7 +40,7 @@ func (m *Manager) Restore(ctx context.Context, v cluster.Volume, replace bool, o
 		}
 		return from, nil
 	})
-	if _, found := m.taskWithAction(v, loadAction); found {
+	if _, found := m.taskWithAction(v, backupaction.Load); found {
 		_, err = openFiles()
 	}
 	if err == nil {

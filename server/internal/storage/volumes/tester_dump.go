@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 	"github.com/cluster/cluster/internal/storage/testrestore"
 	"github.com/cluster/cluster/internal/timeutil"
 )
@@ -32,7 +33,7 @@ func (r *testRun) loadDumps(ctx context.Context, a *cluster.Allocation, checks t
 		if err := r.loadDump(ctx, part); err != nil {
 			return err
 		}
-		r.result.Checks = append(r.result.Checks, "action "+testrestore.LoadAction+" of task "+r.Service.Loader(part.volume.Name))
+		r.result.Checks = append(r.result.Checks, "action "+backupaction.Load+" of task "+r.Service.Loader(part.volume.Name))
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/backupaction"
 	"github.com/cluster/cluster/internal/storage/backupstream"
 	"github.com/cluster/cluster/internal/storage/testrestore"
 	"github.com/cluster/cluster/internal/text/bytesize"
@@ -200,7 +201,7 @@ func (r *testRun) attempt(ctx context.Context) error {
 		return err
 	}
 	if r.parts[0].backup.Dump && r.Service.Loader(r.Volume.Name) == "" {
-		return r.skipRestore("no container of a service can load the dump with the action " + testrestore.LoadAction)
+		return r.skipRestore("no container of a service can load the dump with the action " + backupaction.Load)
 	}
 	if err := r.m.removeTests(ctx, r.node); err != nil {
 		return fmt.Errorf("remove an earlier test: %w", err)
