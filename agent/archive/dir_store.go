@@ -35,10 +35,13 @@ type dirFile struct {
 }
 
 func (d dirStore) create(_ context.Context, name string) (pendingFile, error) {
-	d.removeStalePartials()
 	to, err := os.CreateTemp(string(d), "."+name+"-*"+partialSuffix)
 	if err != nil {
+		d.removeStalePartials(time.Now()) // they may have filled the disk
 		return nil, d.explainMissing(err)
+	}
+	if info, err := to.Stat(); err == nil { // a NAS has its own clock, and other nodes may be writing
+		d.removeStalePartials(info.ModTime())
 	}
 	return &dirFile{File: to, path: filepath.Join(string(d), name)}, nil
 }
@@ -53,13 +56,13 @@ func (d dirStore) explainMissing(err error) error {
 }
 
 // removeStalePartials removes partial files left by a process that was killed.
-func (d dirStore) removeStalePartials() {
+func (d dirStore) removeStalePartials(now time.Time) {
 	entries, _ := os.ReadDir(string(d)) // creating the backup reports any error
 	for _, entry := range entries {
 		if !strings.HasPrefix(entry.Name(), ".") || !strings.HasSuffix(entry.Name(), partialSuffix) {
 			continue // it can be the mount point of a dead share
 		}
-		if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > partialFileTTL {
+		if info, err := entry.Info(); err == nil && now.Sub(info.ModTime()) > partialFileTTL {
 			_ = os.Remove(filepath.Join(string(d), entry.Name()))
 		}
 	}
