@@ -30,7 +30,7 @@ const never = 100 * 365 * 24 * time.Hour
 // times have been missed, one backup therefore catches up.
 func (t timetable) after(backup time.Time) time.Time {
 	if t.cron == nil {
-		return backup.Add(t.interval)
+		return backup.Round(0).Add(t.interval) // the monotonic clock stops while the host is suspended
 	}
 	if next := t.cron.Next(backup); !next.IsZero() {
 		return next

@@ -26,3 +26,9 @@ func TestNextBackupTime(t *testing.T) {
 		}
 	}
 }
+
+func TestIntervalFollowsTheWallClock(t *testing.T) {
+	if due := newTimetable(time.Hour, "", "").after(time.Now()); due != due.Round(0) {
+		t.Errorf("the due time %v has a monotonic reading", due)
+	}
+}
