@@ -22,6 +22,7 @@ import (
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/backups"
+	"github.com/cluster/cluster/server/link"
 )
 
 const (
@@ -105,7 +106,7 @@ func (r *testRun) run(ctx context.Context, m *Manager) {
 	if r.result.Duration = time.Since(started); err != nil {
 		r.result.Error = oneline.Clean(cmp.Or(context.Cause(testCtx), err).Error(), maxResultText)
 	}
-	nodeFailed := err != nil && isNodeDown(m.core.Snapshot(), r.node) // that has its own problem
+	nodeFailed := err != nil && r.isNodesFault(ctx, err) // that has its own problem
 	r.enter("Cleaning up")
 	m.sweepTests(ctx, r.node)
 	isBadRequest := cluster.ReasonOf(err) == cluster.ErrorIdentityRequired ||
@@ -120,6 +121,18 @@ func (r *testRun) run(ctx context.Context, m *Manager) {
 	defer r.mu.Unlock()
 	r.Identity, r.parts = "", nil // the sources have it too
 	r.status.Phase, r.status.Result, r.status.ErrorReason, r.status.Output = "", &r.result, cluster.ReasonOf(err), r.output
+}
+
+// isNodesFault reports whether a test has failed because a node is out of reach. After a reboot, that does
+// not make it count as down at once.
+func (r *testRun) isNodesFault(ctx context.Context, err error) bool {
+	if isNodeDown(r.m.core.Snapshot(), r.node) || errors.Is(err, link.ErrUnsent) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	_, err = r.readSpace(ctx) // a listing reports its errors as text
+	return errors.Is(err, link.ErrUnsent)
 }
 
 // record stores a failure only in the requested volume, because the others' backups may be intact.

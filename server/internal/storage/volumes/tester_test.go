@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http/httptest"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"github.com/cluster/cluster/internal/storage/backupstream"
 	"github.com/cluster/cluster/internal/storage/testrestore"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -39,6 +41,7 @@ type testerWorld struct {
 type testerKnobs struct {
 	readErr, loadErr  error
 	full, hangs, dump bool
+	unreachable       bool // the copy's node refuses connections
 	fillsDisk         bool // the node has no space once a dump is being loaded
 	expiries          int  // how many reads fail because retention has deleted the backup
 }
@@ -98,6 +101,9 @@ func (w *testerWorld) Open(_ context.Context, _ cluster.ID, _ api.Route, _ api.A
 func (w *testerWorld) Call(_ context.Context, _ cluster.ID, method, target string, body []byte) (io.ReadCloser, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.knobs.unreachable {
+		return nil, fmt.Errorf("connection refused (%w)", link.ErrUnsent)
+	}
 	if method == api.NodeBackupChecks.Method {
 		var checks struct{ HealthOnly bool }
 		checkError(w.t, json.Unmarshal(body, &checks), "")
@@ -408,5 +414,15 @@ func TestNodeFailureIsNotAFailureOfTheBackup(t *testing.T) {
 		w.mustApply(&state.NodeStatus{ID: nodeA, Status: cluster.NodeStatusReady})
 		synctest.Wait()
 		w.checkVolumes("ready on a")
+	})
+}
+
+func TestNodeThatIsStillBootingIsNotAFailureOfTheBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTesterWorld(t, testerKnobs{unreachable: true})
+		w.request(w.data(), api.BackupTestRequest{})
+		if r, failed := w.status(w.data().ID).Result, w.data().History().Tests.Failed; r == nil || r.Error == "" || failed != nil {
+			t.Errorf("the result is %+v, and the stored failure %+v", r, failed)
+		}
 	})
 }
