@@ -133,15 +133,23 @@ func Print(c *cli.Context, stored *api.StoredBackups) error {
 		c.Out.Line("No backups")
 		return nil
 	}
-	PrintTable(c, stored.Backups)
+	PrintTable(c, stored)
 	return nil
 }
 
-// PrintTable shows backups without their destination.
-func PrintTable(c *cli.Context, all []api.StoredBackup) {
+// PrintTable shows backups, with their locations if those differ.
+func PrintTable(c *cli.Context, stored *api.StoredBackups) {
+	all := stored.Backups
+	locationOf := func(b api.StoredBackup) string { return strings.TrimRight(cmp.Or(b.Location, stored.Destination), "/") }
 	rows := [][]string{{"Name", "Created", "Encrypted", "Volume"}}
 	for _, b := range all {
 		rows = append(rows, []string{b.Name, c.Out.Ago(b.At.UnixNano()), fmt.Sprint(b.Encrypted || b.Format == api.FormatRestic), describeOrigin(b)})
+	}
+	if slices.ContainsFunc(all, func(b api.StoredBackup) bool { return locationOf(b) != locationOf(all[0]) }) {
+		rows[0] = append(rows[0], "Location")
+		for i, b := range all {
+			rows[i+1] = append(rows[i+1], locationOf(b))
+		}
 	}
 	c.Out.Table(rows)
 }

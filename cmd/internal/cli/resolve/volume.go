@@ -36,7 +36,7 @@ func VolumeID(c *cli.Context, client *api.Client, input string) (cluster.ID, err
 		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "find volume %q: not found in namespace %q, but it exists in %q: use -namespace %[3]s", cli.TruncateInput(input), namespace, elsewhere)
 	}
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
-		err = cluster.Errorf(cluster.CodeNotFound, "%w. Volumes named only in a task's config block belong to their node and are not listed", err)
+		err = cluster.Errorf(cluster.CodeNotFound, "%w (volumes named only in a task's config block belong to their node and are not listed)", err)
 	}
 	if err != nil {
 		return cluster.ID{}, err

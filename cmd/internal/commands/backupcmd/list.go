@@ -104,7 +104,7 @@ func listProject(c *cli.Context, client *api.Client, selected selection) error {
 		if len(v.Backups) == 0 {
 			c.Out.Line("No backups")
 		} else {
-			storedbackup.PrintTable(c, v.Backups)
+			storedbackup.PrintTable(c, v.StoredBackups)
 		}
 	}
 	return nil

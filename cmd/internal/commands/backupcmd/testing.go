@@ -96,6 +96,9 @@ func (t *backupTester) testProject(selected selection) error {
 			t.Out.Warn("volume %q is not tested, because it has no stored backup", source.Name)
 			continue
 		}
+		if !t.WantsStructured() {
+			t.Out.Heading("Volume " + source.Name)
+		}
 		test, err := t.test(source)
 		if t.Ctx().Err() != nil {
 			return cmp.Or(err, t.Ctx().Err())
