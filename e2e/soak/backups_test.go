@@ -107,7 +107,8 @@ func restoreBackup(s *step) error {
 	if err = errors.Join(err, b.check(content)); err != nil {
 		s.violation("a restore has the data of its backup", err)
 	}
-	return nil
+	_, err = s.whenIdle("backup run %s", name) // creates a mirror, which must be removed with the volume
+	return err
 }
 
 func testBackup(s *step) error {
