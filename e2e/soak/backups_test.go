@@ -35,7 +35,7 @@ type savedBackup struct {
 	name         string
 	acknowledged []string      // the records from before the command
 	ended        time.Duration // the journal's age after the command
-	wasRead      bool
+	readIn       int           // the round in which it was last read, or 0
 }
 
 // check returns an error unless content is what the volume had during the command.
@@ -135,7 +135,9 @@ func (s *step) whenIdle(format string, args ...any) (output string, err error) {
 }
 
 // needsRead is true for a new backup, and after a fault that can have lost it.
-func (s *soak) needsRead(b *savedBackup) bool { return !b.wasRead || s.lossy[s.round] }
+func (s *soak) needsRead(b *savedBackup) bool {
+	return b.readIn == 0 || s.lossy[s.round] && b.readIn < s.round
+}
 
 // checkBackups lists a volume's backups only if one needs to be read, because each node runs restic for that.
 func (s *soak) checkBackups(ctx context.Context) error {
@@ -188,8 +190,9 @@ func (s *step) readBackup(b *savedBackup) error {
 		return err
 	}
 	content, err := os.ReadFile(filepath.Join(s.dir, "records"))
-	err = errors.Join(err, b.check(string(content)))
-	b.wasRead = err == nil
+	if err = errors.Join(err, b.check(string(content))); err == nil {
+		b.readIn = s.round
+	}
 	return err
 }
 
