@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/e2e/fleet"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -235,14 +234,13 @@ func (s *soak) checkNoTestIsLeft(ctx context.Context) error {
 // testInfix is in the names of a test restore's job and volumes.
 const testInfix = "backup-test-"
 
+// checkNothingIsFrozen looks for stopped processes, because the supervisor freezes tasks with SIGSTOP.
 func (s *soak) checkNothingIsFrozen(context.Context) error {
-	for _, h := range s.hosts {
-		for _, cgroup := range fleet.TaskCgroups(filepath.Join(h.Data(), "supervisor")) {
-			for file, frozen := range map[string]string{"cgroup.freeze": "1\n", "freezer.state": "FROZEN\n"} {
-				if state, _ := os.ReadFile(filepath.Join(cgroup, file)); string(state) == frozen { // each version has one
-					return fmt.Errorf("%s is frozen", cgroup)
-				}
-			}
+	processes, _ := filepath.Glob("/proc/[0-9]*/status")
+	for _, path := range processes {
+		status, _ := os.ReadFile(path) // it may have exited
+		if strings.HasPrefix(string(status), "Name:\tworkload\n") && strings.Contains(string(status), "State:\tT") {
+			return fmt.Errorf("the task %s is stopped", filepath.Dir(path))
 		}
 	}
 	return nil
