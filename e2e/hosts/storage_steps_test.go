@@ -35,11 +35,12 @@ func (c volumeSteps) step(name string, run func()) {
 	}
 }
 
-// pushImage uploads an image that e2e/testdata/compose/images makes from this host's packages.
-func (c volumeSteps) pushImage(name, tag string) {
+// pushImage uploads an image that e2e/testdata/compose/images makes from this host's packages. env has
+// further variables for that script.
+func (c volumeSteps) pushImage(name, tag string, env ...string) {
 	c.t.Helper()
 	dir := c.t.TempDir()
-	vm.RunTool(c.t, "sh", "-c", `script=$PWD/e2e/testdata/compose/images; cd "$0" && GOARCH=amd64 sh "$script" "$1"`, dir, name)
+	vm.RunTool(c.t, "env", append(env, "sh", "-c", `script=$PWD/e2e/testdata/compose/images; cd "$0" && GOARCH=amd64 sh "$script" "$1"`, dir, name)...)
 	c.cli("image push -file %s %s:%s", filepath.Join(dir, name+".tar"), name, tag)
 }
 

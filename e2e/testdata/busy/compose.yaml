@@ -1,6 +1,7 @@
 x-writer: &writer
   image: busy:1
   init: true
+  environment: { SLOWDOWN: "${SLOWDOWN:-1}" }
   network_mode: none
   volumes: ["data:/data"]
 services:

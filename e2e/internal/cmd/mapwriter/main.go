@@ -16,6 +16,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"flag"
 	"fmt"
 	"log"
 	"os"
@@ -33,6 +34,8 @@ const (
 	stepsPerTurn                   = 500
 )
 
+var interval = flag.Duration("interval", time.Millisecond, "the time between two steps")
+
 // files has the content of each file.
 type files [fileCount][]byte
 
@@ -47,10 +50,10 @@ func (f *files) apply(step uint64) {
 
 func main() {
 	commands := map[string]func(dir, countFile string) error{"write": write, "count": printCount, "verify": verify}
-	if len(os.Args) != 4 || commands[os.Args[1]] == nil {
-		log.Fatal("usage: mapwriter write|count|verify DIR COUNT")
+	if flag.Parse(); flag.NArg() != 3 || commands[flag.Arg(0)] == nil {
+		log.Fatal("usage: mapwriter [-interval TIME] write|count|verify DIR COUNT")
 	}
-	if err := commands[os.Args[1]](os.Args[2], os.Args[3]); err != nil {
+	if err := commands[flag.Arg(0)](flag.Arg(1), flag.Arg(2)); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -74,7 +77,7 @@ func write(dir, countFile string) error {
 	for step := uint64(1); err == nil; step++ {
 		mapped.apply(step)
 		_, err = count.WriteAt(binary.LittleEndian.AppendUint64(nil, step), 0)
-		time.Sleep(time.Millisecond)
+		time.Sleep(*interval)
 	}
 	return err
 }
