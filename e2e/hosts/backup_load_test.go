@@ -13,10 +13,22 @@ import (
 )
 
 // TestBackupUnderLoad runs e2e/testdata/busy/scenario on a replicated volume and on NFS. The script
-// backup_under_load in e2e runs it on ext4 and XFS.
+// backup_under_load in e2e runs it on ext4 and XFS. The first step runs a package test that needs NFS.
 func TestBackupUnderLoad(t *testing.T) {
 	t.Parallel()
-	c := startSharedCluster(bootGuests(t, vm.System(*guestSystem), 3, "restic"), "", "")
+	packageTests := filepath.Join(t.TempDir(), "treecopy.test")
+	vm.Compile(t, "amd64", "internal/files/treecopy", packageTests, "test", "-c")
+	c := startSharedCluster(bootGuests(t, vm.System(*guestSystem), 3, "restic", packageTests), "", "")
+	c.step("change-detection", func() {
+		for _, version := range []string{"3", "4.2"} {
+			out := c.run(c.guests[0], `modprobe -a nfsv3 nfsv4; mkdir -p /srv/%s/{own,other}; cd /srv/%[1]s
+				mount -o vers=%[1]s,nolock,nosharecache,actimeo=600 nas.test:/srv/nas/open own
+				mount -o vers=3,nolock,nosharecache nas.test:/srv/nas/open other # version 4 would share the delegations
+				CLUSTER_TEST_NFS=$PWD treecopy.test -test.v -test.run '^TestStubMirrorOnNFS$' 2>&1; umount own other`, version)
+			c.logf("NFS %s: %s", version, out)
+			c.checkContains(out, "--- PASS")
+		}
+	})
 	mapwriter := filepath.Join(c.dir, "mapwriter")
 	vm.Compile(t, "amd64", "e2e/internal/cmd/mapwriter", mapwriter, "build")
 	c.pushImage("busy", "1", "MAPWRITER="+mapwriter)

@@ -29,3 +29,12 @@ func TracksMappedWrites(f *os.File) bool {
 func TrackNextWrite(f *os.File) bool {
 	return TracksMappedWrites(f) && unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT) == nil
 }
+
+// RefreshAttributes makes a network file system ask its server for a file's metadata, so that the next
+// stat shows what other hosts have changed.
+func RefreshAttributes(path string) error {
+	stat := func() error {
+		return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_STATX_FORCE_SYNC, unix.STATX_BASIC_STATS, new(unix.Statx_t))
+	}
+	return AsOwner(path, func() error { return RetryInterrupted(stat) })
+}

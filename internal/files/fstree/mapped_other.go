@@ -9,3 +9,6 @@ func TracksMappedWrites(*os.File) bool { return false }
 
 // TrackNextWrite reports false, like TracksMappedWrites.
 func TrackNextWrite(*os.File) bool { return false }
+
+// RefreshAttributes does nothing.
+func RefreshAttributes(string) error { return nil }

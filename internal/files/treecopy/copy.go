@@ -74,7 +74,7 @@ func (m *Mirror) Warning() string { return m.losses.warning() }
 func (m *Mirror) Update(ctx context.Context) error { return m.update(ctx, true) }
 
 // Precopy reduces the work of a later Update. It skips the files whose metadata is unchanged, without
-// comparing their content.
+// comparing their content, except once for a [StubMirror] of NFS.
 func (m *Mirror) Precopy(ctx context.Context) error { return m.update(ctx, false) }
 
 func (m *Mirror) update(ctx context.Context, exact bool) (err error) {
@@ -83,6 +83,12 @@ func (m *Mirror) update(ctx context.Context, exact bool) (err error) {
 			err = fmt.Errorf("copy volume: %w", err)
 		}
 	}()
+	settling := !exact && m.stubs != nil && fstree.ProtocolOf(m.from) == fstree.NFS
+	if settling {
+		if err := m.awaitServerTick(ctx); err != nil {
+			return err
+		}
+	}
 	// Paused tasks need not wait for a local disk. Other file systems can report dirty pages as holes.
 	if !exact || !m.synced.tracked {
 		if m.synced, err = NewSyncPoint(m.from); err != nil {
@@ -99,7 +105,7 @@ func (m *Mirror) update(ctx context.Context, exact bool) (err error) {
 		return err
 	}
 	defer to.Close()
-	p := &mirrorPass{Mirror: m, source: from, destination: NewDestination(to), exact: exact,
+	p := &mirrorPass{Mirror: m, source: from, destination: NewDestination(to), exact: exact, settling: settling,
 		next: make(map[string]Stamp, len(m.stamps)), dirs: map[string]*tar.Header{},
 		names: map[Inode][]string{}, rewritten: map[Inode]bool{}}
 	p.destination.losses = &m.losses
@@ -112,6 +118,7 @@ type mirrorPass struct {
 	source      *os.Root
 	destination *Destination
 	exact       bool
+	settling    bool // see settle
 
 	next      map[string]Stamp       // the files visited so far
 	dirs      map[string]*tar.Header // the directories whose metadata is set last
@@ -168,6 +175,9 @@ func (p *mirrorPass) isCurrent(ctx context.Context, name string, info fs.FileInf
 	}
 	if now.IsDir {
 		return p.synced.tracked // otherwise its times may not show a change
+	}
+	if p.settling && !p.settle(ctx, name) {
+		return false
 	}
 	if compared := len(p.names[now.ID]) > 0; p.exact && !compared && !before.SameContent(ctx, p.source, name) {
 		return false

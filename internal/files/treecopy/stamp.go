@@ -2,7 +2,7 @@
 //
 // A write through mmap updates ctime only if it is the first to a clean page. An unchanged ctime
 // therefore proves something only if it predates a sync that preceded the copy, and only on some file
-// systems. On the others, the content is compared.
+// systems. On the others, the content is compared; on NFS, incremental backups do so only once (nfs.go).
 
 package treecopy
 
