@@ -23,8 +23,8 @@ import (
 // backup compares a backup to a restic destination with plain restic, after 1 % of the files have changed
 // and while a task writes to the volume. It needs restic, and 35 GB of disk space.
 //
-// Each run of restic takes half a second to derive its key, and a backup runs it twice. That is most of
-// the difference for few files. The pause is one scan of the volume.
+// It also shows the CPU time of the two steps that plain restic lacks: the agent's scans and copies, and
+// the listing of the repository.
 func (b *bench) backup(ctx context.Context) error {
 	if _, err := exec.LookPath("restic"); err != nil {
 		fmt.Println("backup   skipped: it needs restic")
@@ -92,12 +92,14 @@ func (b *bench) backUpFiles(ctx context.Context, count int, size int64) error {
 		oursBefore, plainBefore := treeSize(dir+"/ours"), treeSize(dir+"/plain")
 		op, cpu, used, err := a.measureBackup(ctx, v)
 		plainCPU, plainErr := plain("backup", v.HostPath)
-		if err := errors.Join(err, plainErr); err != nil {
+		listCPU, listErr := plain("snapshots", "--json", "--no-lock")
+		if err := errors.Join(err, plainErr, listErr); err != nil {
 			return err
 		}
 		stored, plainStored := treeSize(dir+"/ours")-oursBefore, treeSize(dir+"/plain")-plainBefore
-		fmt.Printf("backup   %d files, %.0f GB: stored %.1f MB (restic %.1f), CPU %.1f s (restic %.1f), temporary space %.1f %%, pause %v\n",
-			count, float64(op.Bytes)/1e9, float64(stored)/1e6, float64(plainStored)/1e6, cpu.Seconds(), plainCPU.Seconds(),
+		fmt.Printf("backup   %d files, %.0f GB: stored %.1f MB (restic %.1f), CPU %.2f s (restic %.2f; agent %.2f, listing %.2f), "+
+			"temporary space %.1f %%, pause %v\n", count, float64(op.Bytes)/1e9, float64(stored)/1e6, float64(plainStored)/1e6,
+			(cpu.own + cpu.children).Seconds(), plainCPU.Seconds(), cpu.own.Seconds(), listCPU.Seconds(),
 			100*float64(used-stored)/float64(op.Bytes), op.Pause)
 	}
 	return nil
@@ -123,10 +125,10 @@ func (a *agent) createBusyVolume(ctx context.Context) (*cluster.Volume, error) {
 }
 
 // measureBackup returns the CPU time of the agent and of restic, and the most disk space that was used.
-func (a *agent) measureBackup(ctx context.Context, v *cluster.Volume) (op *api.VolumeOperation, cpu time.Duration, used int64, err error) {
+func (a *agent) measureBackup(ctx context.Context, v *cluster.Volume) (op *api.VolumeOperation, cpu cpuTimes, used int64, err error) {
 	processes, err := findProcesses(a.cmd.Process.Pid)
 	if err != nil {
-		return nil, 0, 0, err
+		return nil, cpu, 0, err
 	}
 	freeBytes := func() int64 {
 		var disk syscall.Statfs_t
@@ -137,7 +139,7 @@ func (a *agent) measureBackup(ctx context.Context, v *cluster.Volume) (op *api.V
 	var sampler sync.WaitGroup
 	defer sampler.Wait()
 	defer stop()
-	free, before := freeBytes(), cpuWithChildren(processes[1:]) // the supervisor's children are the tasks
+	free, before := freeBytes(), readCPUTimes(processes[1:]) // the supervisor's children are the tasks
 	var most int64
 	sampler.Go(func() {
 		for ; sampling.Err() == nil; wait(20 * time.Millisecond) {
@@ -152,17 +154,24 @@ func (a *agent) measureBackup(ctx context.Context, v *cluster.Volume) (op *api.V
 	if err == nil {
 		err = op.Err()
 	}
-	return op, cpuWithChildren(processes[1:]) - before, most, err
+	after := readCPUTimes(processes[1:])
+	return op, cpuTimes{after.own - before.own, after.children - before.children}, most, err
 }
 
-// cpuWithChildren includes the children that have exited.
-func cpuWithChildren(g processGroup) (total time.Duration) {
+// cpuTimes has the CPU time of processes, and that of their children which have exited.
+type cpuTimes struct{ own, children time.Duration }
+
+func readCPUTimes(g processGroup) (total cpuTimes) {
 	for _, p := range g {
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p))
 		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-		for _, field := range fields[min(11, len(fields)):min(15, len(fields))] { // utime, stime, cutime, cstime
+		for i, field := range fields[min(11, len(fields)):min(15, len(fields))] { // utime, stime, cutime, cstime
 			ticks, _ := strconv.ParseInt(field, 10, 64)
-			total += time.Duration(ticks) * 10 * time.Millisecond
+			if used := time.Duration(ticks) * 10 * time.Millisecond; i < 2 {
+				total.own += used
+			} else {
+				total.children += used
+			}
 		}
 	}
 	return total
