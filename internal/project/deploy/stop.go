@@ -75,6 +75,14 @@ func (e *Engine) awaitStopped(ctx context.Context, id string) error {
 	}
 }
 
+// AwaitFinished returns when the allocation of a job no longer runs on a reachable node.
+func (e *Engine) AwaitFinished(ctx context.Context, job string, alloc cluster.ID) error {
+	_, err := e.awaitAllocs(ctx, job, func(all []api.AllocListStub) bool {
+		return !slices.ContainsFunc(all, func(a api.AllocListStub) bool { return a.ID == alloc && rollout.IsLive(a) })
+	})
+	return err
+}
+
 // awaitAllocs returns the job's allocations once done is true of them.
 func (e *Engine) awaitAllocs(ctx context.Context, id string, done func([]api.AllocListStub) bool) ([]api.AllocListStub, error) {
 	for q := e.query(); ; {

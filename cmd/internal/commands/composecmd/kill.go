@@ -65,6 +65,14 @@ func killContainers(c *cli.Context) error {
 	if err := errors.Join(failures...); err != nil {
 		return err
 	}
+	for _, r := range replicas {
+		if signal != sigkill || !isOneOff(r.job) || !r.isRunning() {
+			continue
+		}
+		if err := p.engine.AwaitFinished(c.Ctx(), r.job.ID, r.AllocID); err != nil {
+			return err
+		}
+	}
 	return p.engine.Stop(c.Ctx(), stopped)
 }
 
