@@ -173,8 +173,8 @@ func (p *mirrorPass) isCurrent(ctx context.Context, name string, info fs.FileInf
 	if !before.SameMetadata(now) || p.rewritten[now.ID] {
 		return false
 	}
-	if now.IsDir {
-		return p.synced.tracked // otherwise its times may not show a change
+	if now.IsDir { // NewDestination can write to the top
+		return name != "." && p.synced.tracked // otherwise its times may not show a change
 	}
 	if p.settling && !p.settle(ctx, name) {
 		return false

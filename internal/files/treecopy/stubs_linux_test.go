@@ -272,3 +272,15 @@ func TestMirrorFollowsChangedExclusions(t *testing.T) {
 		}
 	}
 }
+
+func TestUpdateRestoresTheTimeOfTheTopDirectory(t *testing.T) {
+	from, to := t.TempDir(), t.TempDir()
+	m := NewMirror(from, to)
+	check(t, os.Chtimes(from, time.Time{}, time.Unix(1e9, 0)), m.Precopy(t.Context()))
+	settle(&StubMirror{Mirror: m})
+	m.synced.tracked = true
+	check(t, os.WriteFile(to+"/probe", nil, 0o600), os.Remove(to+"/probe"), m.Update(t.Context())) // as on a share
+	if info, err := os.Stat(to); err != nil || info.ModTime().Unix() != 1e9 {
+		t.Errorf("the top directory is %+v, %v", info, err)
+	}
+}
