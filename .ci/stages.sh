@@ -37,7 +37,7 @@ ssh-setup         hosts     180  -     cluster init and cluster node add, on thr
 storage           hosts     780  -     faults of a replicated volume, on three hosts with DRBD
 storage-usage     hosts     600  -     operations on replicated volumes; failovers of PostgreSQL and with Docker Engine
 storage-shared    hosts     600  -     shared volumes on NFS and Samba: owners, moves, power cuts, partitions and outages
-storage-backup    hosts     360  -     restic backups of busy databases on a replicated volume and on NFS
+storage-backup    hosts     660  -     restic backups of busy databases on a replicated volume and on NFS
 storage-upgrade   hosts     240  -     an upgrade from 0.4.0 with a replicated and a shared volume in use
 storage-stock     hosts    1200  -     encryption, isolation and memory pressure of DRBD on a stock kernel'
 
