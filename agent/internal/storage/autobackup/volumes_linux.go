@@ -270,6 +270,8 @@ func (run *backupRun) attempt(ctx context.Context, v cluster.Volume, now func() 
 	}
 	switch {
 	case ctx.Err() != nil, starting && start.Sub(run.waiting[v.ID]) < taskStartTimeout:
+	case err != nil && !slices.ContainsFunc(run.node.Volumes(), func(held cluster.Volume) bool { return held.ID == v.ID }):
+		// It was moved or deleted meanwhile.
 	case err != nil:
 		if starting {
 			run.waiting[v.ID] = start // the next report is due after another timeout

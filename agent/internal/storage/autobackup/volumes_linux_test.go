@@ -323,3 +323,30 @@ func TestBackupsContinueAfterAClockWasAhead(t *testing.T) {
 		t.Errorf("backups with the correct date = %q, want 3", kept)
 	}
 }
+
+// leavingVolume is a node whose volume is moved away during its backup.
+type leavingVolume struct {
+	fakeVolumeSource
+	moved bool
+}
+
+func (s *leavingVolume) Volumes() []cluster.Volume {
+	if s.moved {
+		return nil
+	}
+	return []cluster.Volume{s.volume}
+}
+
+func (s *leavingVolume) ArchiveVolume(context.Context, cluster.Volume, io.Writer, work.BackupOptions) error {
+	s.moved = true
+	return os.ErrNotExist
+}
+
+func TestMoveDuringABackupIsNotAFailure(t *testing.T) {
+	node := &leavingVolume{fakeVolumeSource: fakeVolumeSource{volume: cluster.Volume{Name: "data", ID: cluster.ID{7}}}}
+	runner := newVolumeBackupRunner(config.VolumeBackup{To: t.TempDir(), Interval: time.Hour, Keep: 1}, node)
+	runner.report = func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { t.Errorf("it has reported %+v", b) }
+	if runner.run(t.Context(), time.Now); !node.moved {
+		t.Error("no backup has started")
+	}
+}

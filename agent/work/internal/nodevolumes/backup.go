@@ -132,7 +132,10 @@ func (m *Manager) Read(ctx context.Context, v cluster.Volume, opts BackupOptions
 			return err
 		}
 		err = read(ctx, v.HostPath, func(catchUp, update func(context.Context) error) error {
-			return own.whilePaused(ctx, v, opts, catchUp, update)
+			if err := own.whilePaused(ctx, v, opts, catchUp, update); err != nil {
+				return err
+			}
+			return own.store.Readable(v.ID) // after a move or a deletion, the copy can lack files
 		})
 		return explainPauseLimit(v, err, opts.MaxPause)
 	})
