@@ -25,6 +25,7 @@ func TestStatusMentionsDrain(t *testing.T) {
 		}, nil
 	}
 	want := "Nodes\n2 of 3 ready, 1 of them draining, 1 of them ineligible\n" +
+		"No service would stay down if one node failed: see `cluster node impact`\n" +
 		"Node n1 is draining until 2026-03-01 13:00:00: follow it with `cluster node drain -monitor " + draining.ID.Short() + "`\n\n"
 	if out, status := s.Run("status"); status != exitcode.OK || !strings.Contains(out, want) {
 		t.Errorf("status %d:\n%s\nwant status 0 and %q", status, out, want)
@@ -37,5 +38,20 @@ func TestStatusOmitsForbiddenSections(t *testing.T) {
 	s.Fake.Handlers[api.NodesList], s.Fake.Handlers[api.JobsList] = clitest.Forbidden, clitest.Forbidden
 	if out, status := s.Run("status"); status != exitcode.OK || !strings.Contains(out, "Servers") || strings.Contains(out, "Nodes") || strings.Contains(out, "Jobs") {
 		t.Errorf("status %d:\n%s\nwant status 0 and only the Servers section", status, out)
+	}
+}
+
+func TestStatusDoesNotClaimSafetyWithoutPrediction(t *testing.T) {
+	for want, err := range map[string]error{
+		"`cluster upgrade`": cluster.Errorf(cluster.CodeNotFound, "no route"),
+		"Permission denied": cluster.Errorf(cluster.CodeForbidden, "Permission denied"),
+		"too large":         cluster.Errorf(cluster.CodeRejected, "too large"),
+	} {
+		s := newSession(t)
+		s.Fake.Handlers[api.NodesImpact] = func(string, url.Values, []byte) (any, error) { return nil, err }
+		out, status := s.Run("status")
+		if _, rest, _ := strings.Cut(out, "would stop is unknown: "); status != exitcode.OK || !strings.Contains(rest, want+"\n\nJobs") {
+			t.Errorf("status %d:\n%s\nwant status 0, the reason %q, and the jobs", status, out, want)
+		}
 	}
 }

@@ -35,6 +35,7 @@ type Cluster struct {
 	Polling         bool
 	closed          bool
 	idCount         uint32 // IDs generated so far
+	lopsided        bool   // the loss or drain of a node would stop services
 	logsCollected   bool   // the logs of terminal allocations are garbage collected
 	Steps           []func()
 	Nodes           []*cluster.Node
@@ -219,6 +220,7 @@ func (f *Cluster) routes() map[api.Route]func(string, url.Values, []byte) (any, 
 		api.FSList:          func(string, args, []byte) (any, error) { return f.files(), nil },
 		api.NodesList:       func(string, args, []byte) (any, error) { return f.nodeList(), nil },
 		api.NodeRead:        func(id string, _ args, _ []byte) (any, error) { return f.nodeBy(id) },
+		api.NodesImpact:     func(_ string, q args, _ []byte) (any, error) { return f.impacts(q.Get("node")), nil },
 		api.NodeEligibility: func(id string, _ args, body []byte) (any, error) { return f.setEligibility(id, body) },
 		api.NodeDrain:       func(id string, _ args, body []byte) (any, error) { return f.drain(id, body) },
 		api.NodeAllocsList: func(id string, _ args, _ []byte) (any, error) {

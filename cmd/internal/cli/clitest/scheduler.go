@@ -370,6 +370,8 @@ func (f *Cluster) Apply(what string) {
 			f.Index++
 			step()
 		}
+	case "lopsided": // predict outages
+		f.lopsided = true
 	case "refuse":
 		f.ValidationError = rest
 	case "https": // set the server's HTTPS address

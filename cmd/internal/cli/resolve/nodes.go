@@ -45,6 +45,31 @@ func ClusterNodes(view *api.ClusterView, members []api.Trusted, registered []api
 	return slices.SortedFunc(maps.Values(byID), func(a, b ClusterNode) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
 }
 
+// NodeOrServer is like [NodeID], but also finds a server that has no client.
+func NodeOrServer(c *cli.Context, client *api.Client, input string) (ClusterNode, error) {
+	registered, _, err := client.Nodes(c.Ctx(), api.Query{})
+	if err != nil {
+		return ClusterNode{}, err
+	}
+	view, err := client.ClusterView(c.Ctx())
+	if cluster.CodeOf(err) == cluster.CodeForbidden {
+		view, err = &api.ClusterView{}, nil
+	}
+	if err != nil {
+		return ClusterNode{}, err
+	}
+	nodes := ClusterNodes(view, nil, registered)
+	found, names := make([]PrefixMatch, len(nodes)), make([]string, len(nodes))
+	for i, n := range nodes {
+		found[i], names[i] = PrefixMatch{n.ID.String(), []string{n.ID.String(), n.Name}}, n.Name
+	}
+	id, err := MatchNameOrPrefix(c.Out, "node", input, []string{"ID", "Name"}, found, names)
+	if err != nil {
+		return ClusterNode{}, err
+	}
+	return nodes[slices.IndexFunc(nodes, func(n ClusterNode) bool { return n.ID.String() == id })], nil
+}
+
 // SelfNodeID returns the node ID of the agent that the command connects to.
 func SelfNodeID(c *cli.Context, client *api.Client) (cluster.ID, error) {
 	self, err := client.AgentSelf(c.Ctx())

@@ -10,6 +10,7 @@ func Command(app *cli.App, add, repair *cli.Command) *cli.Command {
 		add,
 		repair,
 		nodeConfig(app),
+		nodeImpact(app),
 		nodeDrain(app, "drain"),
 		nodeEligibility(app),
 		nodePool(app),

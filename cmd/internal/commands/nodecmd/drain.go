@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
+	"github.com/cluster/cluster/internal/impacttext"
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/internal/timeutil"
@@ -72,7 +73,8 @@ func nodeDrain(app *cli.App, name string) *cli.Command {
 		Name: name, Short: "migrate all allocations off a node and mark it ineligible", Args: "[ID|NAME]", MaxArgs: 1,
 		Long: "Service allocations migrate according to their migrate blocks, each once a replacement can be\n" +
 			"placed. Batch jobs may finish in place, and system jobs stop last. Allocations that remain at\n" +
-			"the deadline are stopped.\n\n" +
+			"the deadline are stopped; the command lists those services as soon as the drain starts. For a\n" +
+			"reboot, use `cluster node maintain`, which leaves them running.\n\n" +
 			"The command monitors the drain; interrupting it does not cancel the drain. The node stays\n" +
 			"ineligible until you use -disable or `cluster node eligibility -enable`.",
 		Example: "cluster node drain -enable 4d2ba53b\ncluster node drain -enable -deadline 10m -m \"new disk\" -self\ncluster node drain -disable 4d2ba53b",
@@ -98,25 +100,30 @@ func nodeDrain(app *cli.App, name string) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if !c.Bool("monitor") {
-				if _, err := client.DrainNode(c.Ctx(), id, req); err != nil {
-					return err
-				}
-			}
 			switch {
-			case c.Bool("disable") && req.MarkEligible:
-				c.Out.Line("Node %q drain disabled; the node is eligible for scheduling", id.Short())
 			case c.Bool("disable"):
-				c.Out.Line("Node %q drain disabled; the node remains ineligible for scheduling", id.Short())
+				return cancelDrain(c, client, id, req)
 			case c.Bool("enable"):
-				c.Out.Line("Node %q drain strategy set", id.Short())
+				err = startDrain(c, client, id, req)
 			}
-			if c.Bool("disable") || c.Bool("detach") {
-				return nil
+			if err != nil || c.Bool("detach") {
+				return err
 			}
 			return monitorDrain(c, client, id)
 		},
 	})
+}
+
+func cancelDrain(c *cli.Context, client *api.Client, id cluster.ID, req api.NodeDrainRequest) error {
+	if _, err := client.DrainNode(c.Ctx(), id, req); err != nil {
+		return err
+	}
+	state := "remains ineligible"
+	if req.MarkEligible {
+		state = "is eligible"
+	}
+	c.Out.Line("Node %q drain disabled; the node %s for scheduling", id.Short(), state)
+	return nil
 }
 
 // drainRequest validates the flags and converts them to a request.
@@ -313,16 +320,26 @@ func (m *drainMonitor) newMessages() []string {
 	m.started = true
 	for _, e := range m.blocked {
 		key := cluster.JobKey{Namespace: e.Namespace, ID: e.JobID}
-		text := fmt.Sprintf("Job %q is waiting for capacity", e.JobID)
-		for _, group := range slices.Sorted(maps.Keys(e.FailedTGAllocs)) {
-			text += fmt.Sprintf("; group %q: %s", group, strings.Join(e.FailedTGAllocs[group].Reasons(e.Namespace), ", "))
-		}
+		text := blockedMessage(e, m.node.Name)
 		if e.Status == cluster.EvalBlocked && jobs[key] && m.blockedMessages[key] != text {
 			m.blockedMessages[key] = text
 			lines = append(lines, text)
 		}
 	}
 	return lines
+}
+
+// blockedMessage says why the job of a blocked evaluation cannot leave the named node.
+func blockedMessage(e *cluster.Evaluation, node string) string {
+	state, details := "is waiting for capacity", ""
+	for _, group := range slices.Sorted(maps.Keys(e.FailedTGAllocs)) {
+		reason, capacity := impacttext.DrainBlocker(e.FailedTGAllocs[group], e.Namespace, node)
+		if !capacity {
+			state = "cannot move"
+		}
+		details += fmt.Sprintf("; group %q: %s", group, reason)
+	}
+	return fmt.Sprintf("Job %q %s%s", e.JobID, state, details)
 }
 
 // result returns the final messages of a drain, or an error unless it completed.

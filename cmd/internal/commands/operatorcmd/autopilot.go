@@ -46,6 +46,7 @@ func printAutopilotHealth(o *cli.Output, health *api.AutopilotHealth) {
 		rows = append(rows, []string{s.Name, s.Address, s.SerfStatus, strconv.FormatBool(s.Leader), strconv.FormatBool(s.Voter), strconv.FormatUint(s.LastIndex, 10), verdict})
 	}
 	o.Table(rows)
+	o.Line("\nFailure Tolerance covers only the quorum. To see which services a lost node would stop, run `cluster node impact`")
 }
 
 func autopilotGetConfig(app *cli.App) *cli.Command {

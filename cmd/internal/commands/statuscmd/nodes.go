@@ -1,22 +1,55 @@
-// This file prints the nodes section of `cluster status`: drains and missing cgroups.
+// This file prints the nodes section of `cluster status`: the impact of a lost node, drains and
+// missing cgroups.
 
 package statuscmd
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"sync"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/display"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/impacttext"
 	"github.com/cluster/cluster/server/api"
 )
 
 // maxNodeNotes limits the lines about individual nodes.
 const maxNodeNotes = 5
 
-func printNodeSummary(c *cli.Context, client *api.Client, nodes []api.NodeListStub) {
+// impactTimeout limits the prediction, which can take long in a large cluster.
+const impactTimeout = 2 * time.Second
+
+// predictImpact requests the impact of each node's loss in the background. line waits for its summary.
+// The caller must call stop.
+func predictImpact(ctx context.Context, client *api.Client) (line func() string, stop func()) {
+	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
+	var text string
+	var request sync.WaitGroup
+	request.Go(func() { text = impactLine(client.NodeImpacts(ctx, cluster.ID{}, api.Query{})) })
+	return func() string { request.Wait(); return text }, func() { cancel(); request.Wait() }
+}
+
+func impactLine(nodes []api.NodeImpact, err error) string {
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return "To see what a lost node would stop, run `cluster node impact`"
+	case err != nil:
+		return "What a lost node would stop is unknown: " + impacttext.Unavailable(err)
+	case len(nodes) < 2:
+		return impacttext.Summary(nodes)
+	}
+	return impacttext.Summary(nodes) + ": see `cluster node impact`"
+}
+
+func printNodeSummary(c *cli.Context, client *api.Client, nodes []api.NodeListStub, impact func() string) {
 	c.Out.Heading("Nodes")
 	c.Out.Line("%s", countNodes(nodes))
+	c.Out.Line("%s", termfmt.OneLine(impact()))
 	notes := 0
 	for _, n := range nodes {
 		if n.Status != cluster.NodeStatusReady || !n.Drain {

@@ -73,6 +73,8 @@ func (v Views) showCluster(c *cli.Context, client *api.Client) error {
 	if !showServers(c, identity, view) {
 		return &cli.ExitStatus{Status: exitcode.Error}
 	}
+	impact, stop := predictImpact(ctx, client)
+	defer stop()
 	nodes, _, err := client.Nodes(ctx, api.Query{})
 	mayReadNodes := cluster.CodeOf(err) != cluster.CodeForbidden
 	if err != nil && mayReadNodes {
@@ -86,7 +88,7 @@ func (v Views) showCluster(c *cli.Context, client *api.Client) error {
 	}
 	printStatusProblems(c, client)
 	if mayReadNodes {
-		printNodeSummary(c, client, nodes)
+		printNodeSummary(c, client, nodes, impact)
 	}
 	if _, _, err := client.Jobs(ctx, api.Query{PerPage: 1}); cluster.CodeOf(err) == cluster.CodeForbidden {
 		return nil // a token for monitoring sees only the parts above
