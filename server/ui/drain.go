@@ -11,16 +11,18 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/impacttext"
 	"github.com/cluster/cluster/server/api"
 )
 
 // drainPage previews and confirms a node drain.
 type drainPage struct {
 	Name, Address string
-	Moves         []cluster.Move
-	More          int
-	Stuck         int  // moves without a destination
-	Unknown       bool // an older server cannot preview drains
+	Stuck         impactList // the services that the drain would stop or degrade
+	Hidden        string     // about those that the user may not read
+	Moves         impactList
+	Unknown       string // why it is unknown which services the drain would stop, or ""
+	Maintain      string // the command to use for a reboot
 	Deadlines     []deadlineOption
 }
 
@@ -46,21 +48,55 @@ func showDrain(v *pageRequest) error {
 	} else if !may {
 		return cluster.Errorf(cluster.CodeForbidden, "Draining a node requires the node:write capability.")
 	}
-	p := drainPage{Name: node.Name, Address: api.NodePage(id), Deadlines: deadlineOptions}
-	p.Moves, err = v.PreviewDrain(ctx, id)
+	moves, err := v.PreviewDrain(ctx, id)
 	if code := cluster.CodeOf(err); code == cluster.CodeForbidden || code == cluster.CodeUnavailable {
 		return err
 	}
-	p.Unknown = err != nil
-	for _, move := range p.Moves {
-		if move.Stays {
-			p.Stuck++
+	p := drainPage{Name: node.Name, Address: api.NodePage(id), Deadlines: deadlineOptions, Maintain: "cluster node maintain " + cluster.ShellWord(node.Name)}
+	impact, err := v.DrainImpact(ctx, id, api.Query{})
+	if err != nil {
+		impact, p.Unknown = &api.NodeImpact{}, impacttext.Unavailable(err)
+	}
+	if err != nil && node.Status != cluster.NodeStatusReady {
+		p.Unknown = "the node is not up"
+	}
+	p.addPreview(impact, moves)
+	return v.render("drain", pageInfo{title: "Drain " + node.Name, section: "nodes"}, p)
+}
+
+// addPreview lists the predicted services, and the moves of all other allocations, such as those of
+// batch jobs.
+func (p *drainPage) addPreview(impact *api.NodeImpact, moves []cluster.Move) {
+	var stuckRows, moveRows []impactRow
+	stuck := impacttext.Services(impact, api.OutcomeStaysDown, api.OutcomeDegraded)
+	for _, s := range stuck {
+		row := serviceImpactRow(s)
+		if s.Outcome == api.OutcomeStaysDown && s.DependsOn == "" {
+			row.Text = "stays here: " + row.Text
+		}
+		stuckRows = append(stuckRows, row)
+	}
+	for _, s := range impacttext.Services(impact, api.OutcomeFailsOver) {
+		moveRows = append(moveRows, serviceImpactRow(s))
+	}
+	for _, m := range moves {
+		if slices.ContainsFunc(impact.Services, func(s api.ServiceImpact) bool {
+			return s.Outcome != api.OutcomeUnaffected && s.Namespace == m.Namespace && s.JobID == m.JobID && s.TaskGroup == m.TaskGroup
+		}) {
+			continue
+		}
+		row := impactRow{Name: impacttext.Qualified(m.Namespace, m.Name), URL: api.AllocationPage(m.AllocID), Text: m.Why}
+		if !m.ToID.IsZero() {
+			row.Text = "to " + m.To
+		}
+		if m.Stays {
+			stuckRows = append(stuckRows, row)
+		} else {
+			moveRows = append(moveRows, row)
 		}
 	}
-	if n := len(p.Moves); n > 2*maxAllocs {
-		p.Moves, p.More = p.Moves[:2*maxAllocs], n-2*maxAllocs
-	}
-	return v.render("drain", pageInfo{title: "Drain " + node.Name, section: "nodes"}, p)
+	p.Stuck, p.Moves = newImpactList("", stuckRows, impacttext.ServiceRemedies(stuck)), newImpactList("", moveRows, nil)
+	p.Hidden = impacttext.Hidden(impact)
 }
 
 // drain starts or cancels a node drain.

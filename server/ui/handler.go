@@ -45,6 +45,8 @@ func New(c Config) http.Handler {
 	page("clients/{node}/curves", showNodeCharts)
 	act("clients/{node}", changeNode)
 	page("clients/{node}/drain", showDrain)
+	h.pages.Handle("GET "+impactURL, h.sharedPageHandler(showImpacts))
+	h.pages.Handle("GET "+impactURL+"/{node}", h.sharedPageHandler(showNodeImpact))
 	h.projectRoutes()
 	h.jobRoutes()
 	h.allocRoutes()

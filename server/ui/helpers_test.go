@@ -46,6 +46,7 @@ func (test *testUI) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 	if !known {
 		response = cluster.Errorf(cluster.CodeNotFound, "nothing here")
 	}
+	rw.Header().Set(api.HeaderKnownLeader, "true")
 	switch response := response.(type) {
 	case error:
 		rw.Header().Set(cluster.HeaderError, string(cluster.CodeOf(response)))

@@ -27,6 +27,7 @@ type nodePage struct {
 	Charts    *chartSet
 	Running   []allocRow
 	MoreRuns  int
+	Impact    *nodeImpact // nil if the node is down, or there is no leader
 	Events    []cluster.NodeEvent
 	Eligible  bool
 	Drain     *cluster.DrainStrategy // nil if it is not draining
@@ -96,6 +97,9 @@ func showNode(v *pageRequest) error {
 		defer cancel()
 		stats = v.nodeStats(ctx, id, node.Status)
 	})
+	if node.Status == cluster.NodeStatusReady && meta.KnownLeader {
+		wg.Go(func() { p.Impact = v.embeddedImpact(ctx, id) })
+	}
 	wg.Go(func() { p.MayChange, _ = v.May(ctx, api.WriteNode, "", "") })
 	wg.Wait()
 	load := api.NodeLoad{Instances: len(allocs)}

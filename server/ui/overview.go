@@ -19,13 +19,14 @@ import (
 type overviewPage struct {
 	Condition    cluster.Condition
 	Headline     string
-	Issues       []issue // severe ones first
-	More         []issue // further issues, which are collapsed
-	Unlisted     int     // issues beyond those
-	Hidden       int     // problems that the user may not read
-	Notes        []issue // recommendations
-	NodesVisible bool    // the user may read nodes, not only jobs
-	JobsHidden   bool    // there are jobs, but the user may not read their status
+	Impact       *impactSummary // nil without a leader, or if the user may not read nodes
+	Issues       []issue        // severe ones first
+	More         []issue        // further issues, which are collapsed
+	Unlisted     int            // issues beyond those
+	Hidden       int            // problems that the user may not read
+	Notes        []issue        // recommendations
+	NodesVisible bool           // the user may read nodes, not only jobs
+	JobsHidden   bool           // there are jobs, but the user may not read their status
 	Nodes        []nodeCard
 	MoreNodes    int
 	Ready        int // ready and eligible nodes
@@ -83,11 +84,16 @@ func showCluster(v *pageRequest) error {
 	var access *api.Access
 	var backup *api.KeptBackup
 	var events []eventRow
+	var impact *impactSummary
 	var meta api.Meta
 	var viewErr, nodesErr, jobsErr, problemsErr error
 	everywhere := api.Query{Stale: true, Namespace: cluster.AllNamespaces}
 	var wg sync.WaitGroup
-	wg.Go(func() { view, viewErr = v.ClusterView(ctx) })
+	wg.Go(func() {
+		if view, viewErr = v.ClusterView(ctx); viewErr == nil && !view.Leader.IsZero() {
+			impact = v.embeddedSummary(ctx)
+		}
+	})
 	wg.Go(func() { nodes, _, nodesErr = v.Nodes(ctx, withParams(everywhere, "resources", "true")) })
 	wg.Go(func() {
 		loads, _, _ = v.NodeLoads(ctx, maxJobsPerNode+1, everywhere) // optional
@@ -109,6 +115,9 @@ func showCluster(v *pageRequest) error {
 	p := overviewPage{NodesVisible: viewErr == nil && nodesErr == nil, Events: events, restricted: cluster.CodeOf(nodesErr) == cluster.CodeForbidden}
 	if viewErr == nil {
 		p.addServers(view)
+	}
+	if p.NodesVisible {
+		p.Impact = impact
 	}
 	p.addNodes(nodes, loads)
 	p.addProblems(problems, problemsErr, nodes)

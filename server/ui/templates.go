@@ -146,9 +146,12 @@ func (pr *pageRequest) renderStatic(status int, name, title string, page any) {
 	pr.write(status, name, f)
 }
 
+// isRefresh reports whether the script made the request, to update an open page.
+func (pr *pageRequest) isRefresh() bool { return pr.Header.Get("Sec-Fetch-Dest") == "empty" }
+
 func (pr *pageRequest) write(status int, name string, f layout) {
 	pr.w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	f.IsRefresh = pr.Header.Get("Sec-Fetch-Dest") == "empty"
+	f.IsRefresh = pr.isRefresh()
 	err := writeCompressed(pr.w, pr.Request, status, func() ([]byte, error) {
 		var text bytes.Buffer
 		err := templates()[name].Execute(&text, f)

@@ -60,6 +60,7 @@ func (test *testUI) populate() {
 		"GET " + api.JobsConditions.Path:             []api.JobCondition{job},
 		"GET " + api.NodesList.Path:                  []api.NodeListStub{node},
 		"GET " + api.ProblemsList.Path:               filled[api.ProblemList](),
+		"GET " + api.NodesImpact.Path:                filled[[]api.NodeImpact](),
 		"GET " + api.AllocsList.Path:                 []api.AllocListStub{alloc},
 		"GET /v1/agent/cluster":                      filled[api.ClusterView](),
 		"GET " + api.AccessRead.Path:                 api.Access{},
@@ -78,6 +79,7 @@ func TestUserTextIsEscaped(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()
 	telling := []string{"/ui/", "/ui/allocations/" + cluster.ID{7}.String(), "/ui/clients/" + cluster.ID{7}.String(), "/ui/jobs/x@default",
+		impactURL, nodeImpactURL(cluster.ID{7}),
 		"/ui/services", "/ui/services/x@default", "/ui/ingress", "/ui/certificates", "/ui/variables", "/ui/variables/var/x@default", "/ui/access", "/ui/access/policies/x", "/ui/search?q=" + url.QueryEscape(hostileText)} // these show user text
 	for _, path := range append(telling, "/ui/jobs", "/ui/jobs?find="+url.QueryEscape(hostileText), "/ui/jobs?show="+url.QueryEscape(hostileText), "/ui/sign-in?to="+url.QueryEscape("/ui/"+hostileText),
 		"/ui/jobs/x@"+url.PathEscape(hostileText), "/ui/allocations/"+cluster.ID{7}.String()+"/files?path="+url.QueryEscape(hostileText), "/ui/"+url.PathEscape(hostileText)) {

@@ -7,6 +7,7 @@
   let source = null, index = body.dataset.index;
   let busy = false, again = false;
   let late = false; // an update was skipped because the user is editing a dialog
+  let lazyOutdated = document.querySelector("[data-pending]") !== null;
 
   // dialogContent identifies what a confirmation dialog does. It returns "" for other nodes.
   function dialogContent(node) {
@@ -49,6 +50,7 @@
       if (old.data !== next.data) old.data = next.data;
       return;
     }
+    if (next.hasAttribute("data-pending")) return; // see loadLazyParts
     if (old.hasAttribute("data-keep")) {
       // A log updates itself. Replace it only while it has shown nothing.
       if (old.querySelector("[data-silent]") && old.textContent !== next.textContent) old.replaceWith(next);
@@ -126,6 +128,7 @@
       } else if (main && (answer.ok || answer.status === 404)) {
         showCopyButtons(main);
         morph(document.getElementById("main"), main);
+        lazyOutdated = true;
         document.title = page.title;
         followLogs();
         updateTimes();
@@ -430,6 +433,25 @@
       updateTimes();
     } catch { /* retry at the next interval */ }
   }, 30000);
+
+  // A part with data-lazy is expensive, so a refresh has only a placeholder with data-pending. The part
+  // is then fetched from the URL in data-lazy, at most every 10 seconds.
+  (async function loadLazyParts() {
+    for (;;) {
+      const old = document.querySelector("[data-lazy]"), due = old && lazyOutdated;
+      if (due) {
+        lazyOutdated = false;
+        try {
+          const answer = await fetch(old.dataset.lazy, { credentials: "same-origin", signal: AbortSignal.timeout?.(refreshTimeout) });
+          morph(old, new DOMParser().parseFromString(await answer.text(), "text/html").getElementById(old.id));
+          updateTimes();
+        } catch {
+          lazyOutdated = true;
+        }
+      }
+      await visible(due ? 10000 : 1000);
+    }
+  })();
 
   // Some things change without events, such as a disk that fills up. data-poll has the interval in
   // seconds, or nothing for the default.
