@@ -12,6 +12,8 @@
 // allocTable. Nodes and jobs list the slots of their allocations. Other objects are few and are
 // stored in ordered trees.
 //
+// A [Fork] is a private copy of a snapshot that accepts commands, for predictions.
+//
 // Returned objects (jobs, allocations, nodes and so on) are shared by all readers and must not be
 // modified.
 //

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/state/internal/codec"
+	"github.com/cluster/cluster/server/state/internal/cow"
 )
 
 // serviceKey identifies a service by its namespace and its name in the job. The name starts with
@@ -92,11 +93,12 @@ func (w *writer) eachService(a *cluster.Allocation, edit func(all *btree.BTreeG[
 				continue
 			}
 		}
-		next := newEndpoints
+		var all *btree.BTreeG[endpoint]
 		if ok {
-			next = entry.endpoints.Copy
+			all = cow.ForkTree(entry.endpoints)
+		} else {
+			all = newEndpoints()
 		}
-		all := next()
 		if edit(all, ep); all.Len() > 0 {
 			w.services.Set(key, &serviceEntry{endpoints: all, changed: w.index})
 			w.markChanged(Services)

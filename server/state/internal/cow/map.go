@@ -85,3 +85,14 @@ func (m *Map[K, V]) Freeze() *Map[K, V] {
 	}
 	return m.frozen
 }
+
+// Fork returns a modifiable copy of a frozen map. It does not write to the receiver, so any number
+// of goroutines can call it.
+func (m *Map[K, V]) Fork() *Map[K, V] { return &Map[K, V]{tree: ForkTree(m.tree)} }
+
+// ForkTree returns a modifiable copy of a tree without locks that is never modified again. Unlike
+// the tree's own Copy, it does not write to the original.
+func ForkTree[T any](tree *btree.BTreeG[T]) *btree.BTreeG[T] {
+	header := *tree
+	return header.Copy()
+}

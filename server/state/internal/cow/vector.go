@@ -85,6 +85,18 @@ func (v *Vector[T]) Freeze() Vector[T] {
 	return frozen
 }
 
+// Fork returns a modifiable copy of a frozen vector. It does not write to the receiver, so any
+// number of goroutines can call it.
+func (v *Vector[T]) Fork() Vector[T] {
+	fork := Vector[T]{branches: v.branches, shared: true}
+	for _, b := range v.branches {
+		if b != nil { // the fork must not take any branch for its own
+			fork.batch = max(fork.batch, b.batch+1)
+		}
+	}
+	return fork
+}
+
 // All iterates over the non-nil values in index order.
 func (v *Vector[T]) All() iter.Seq[*T] {
 	return func(yield func(*T) bool) {
