@@ -4,8 +4,6 @@ package server
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -61,28 +59,4 @@ func (l *leaseTable) lastAcknowledged(id cluster.ID) time.Time {
 		return l.since
 	}
 	return last
-}
-
-// affectedJobs returns the jobs to evaluate when the node comes or goes: jobs with allocations on
-// it (even if they are stopping or the job was purged), jobs whose only allocation was lost with
-// it, and all system jobs, which may now fit on it.
-func affectedJobs(snapshot *state.Snapshot, node cluster.ID) []*cluster.Job {
-	jobs := map[cluster.JobKey]*cluster.Job{}
-	for alloc := range snapshot.AllocsByNode(node) {
-		lostSingleton := alloc.ClientStatus == cluster.ClientLost && alloc.Group().Unique() && alloc.Details().NextAllocation.IsZero()
-		if alloc.Occupies() || lostSingleton {
-			jobs[alloc.Job.Key()] = alloc.Job
-		}
-	}
-	for key := range jobs {
-		if job := snapshot.Job(key.Namespace, key.ID); job != nil {
-			jobs[key] = job
-		}
-	}
-	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
-		if job.IsSystem() && !job.Stop {
-			jobs[job.Key()] = job
-		}
-	}
-	return slices.Collect(maps.Values(jobs))
 }

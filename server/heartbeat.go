@@ -8,6 +8,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -157,12 +158,5 @@ func nodeStatusCommand(node *cluster.Node, status, why string, now time.Time) *s
 // EvalsForNode returns the evaluations that a change of the node requires. Blocked evaluations are
 // retried automatically.
 func EvalsForNode(snapshot *state.Snapshot, node *cluster.Node, now time.Time) []cluster.Evaluation {
-	seed := randomSeed()
-	var evals []cluster.Evaluation
-	for _, job := range affectedJobs(snapshot, node.ID) {
-		eval := job.NewEval(cluster.IDFrom(seed, uint32(len(evals))), cluster.TriggerNodeUpdate, now)
-		eval.NodeID, eval.NodeModifyIndex = node.ID, node.ModifyIndex
-		evals = append(evals, eval)
-	}
-	return evals
+	return planner.EvalsForNode(snapshot, node, now)
 }
