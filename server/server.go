@@ -111,6 +111,7 @@ type Server struct {
 	lockRenewals  vars.Renewals // renewals of variable locks
 	dataKeys      vars.Keys
 	problems      problemCache
+	impacts       impactCache
 	projectChecks projects.Checks
 	backupTester  volumes.Tester
 	clock         atomic.Pointer[clockReading]

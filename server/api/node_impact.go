@@ -12,7 +12,10 @@ import (
 
 // NodesImpact predicts, for each node that is up, what its sudden loss would do. ?node=ID selects one
 // node, and with that, ?drain=true predicts its drain instead. It changes nothing, and does not block.
+// Without ?node, it fails with CodeTooLarge if the nodes times the running allocations exceed 100,000.
 var NodesImpact = Route{Method: "GET", Path: "/v1/nodes/impact", Needs: ReadNode, Global: true}
+
+func nodeImpactRoutes() []Route { return []Route{NodesImpact} }
 
 // NodeImpact is the prediction for one node. It has only the jobs and volumes that the caller may read.
 type NodeImpact struct {
@@ -22,7 +25,7 @@ type NodeImpact struct {
 	Outage   bool
 	Quorum   *ClusterImpact  `json:",omitempty"` // nil unless it is a voting server
 	Ingress  *ClusterImpact  `json:",omitempty"` // nil unless it runs the ingress
-	Services []ServiceImpact // all running ones, the worst outcome first
+	Services []ServiceImpact // all running service and system groups, the worst outcome first
 	Volumes  []VolumeImpact  `json:",omitempty"` // those whose only current copy is on the node
 	Hidden   int             `json:",omitempty"` // the services that stay down, and that the caller may not read
 }
@@ -55,12 +58,16 @@ type ServiceImpact struct {
 	OnNode                      int      // those among them on the node
 	RunningAfter                int      // those that would run once the cluster has reacted
 	To                          []string `json:",omitempty"` // the node name of each replacement
+	// Delay is how long the last replacement waits on purpose, as for stop_on_client_after or a claim's expiry.
+	Delay time.Duration `json:",omitempty"`
 	// Reason says in plain words why it does not fail over, such as `its volume "data" is on this node`.
 	Reason  string `json:",omitempty"`
 	Remedy  string `json:",omitempty"`
 	Command string `json:",omitempty"` // the command that Remedy refers to
 	// DependsOn is the Name of the service that stays down, if that is the only reason.
 	DependsOn string `json:",omitempty"`
+	// DependsOnJob is the job of that service. Both are empty if the caller may not read it.
+	DependsOnJob cluster.JobKey `json:",omitzero"`
 	// Addresses lists its published ports that would be on another address.
 	Addresses []AddressChange `json:",omitempty"`
 }

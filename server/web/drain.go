@@ -3,16 +3,10 @@
 package web
 
 import (
-	"cmp"
-	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server"
-	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
@@ -20,6 +14,7 @@ import (
 func (h *apiHandler) drainEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.NodeLeaving:  {read: withPathID("node", h.previewDrain)},
+		api.NodesImpact:  {read: h.predictImpact},
 		api.NodeDrain:    {write: h.drainNode, audit: "drain node"},
 		api.NodeEvaluate: {write: h.evaluateNode, audit: "evaluate node"},
 		api.NodePurge:    {write: h.purgeNode, audit: "purge node"},
@@ -63,82 +58,6 @@ func nodeUpdateResult(result state.Result, evals []cluster.Evaluation) writeResu
 		response.EvalIDs, response.EvalCreateIndex = append(response.EvalIDs, eval.ID), result.Index
 	}
 	return writeResult{response, result.Index}
-}
-
-// previewDrain lists the allocations that a drain would move, and their destinations. Each job is
-// planned separately, so some may not fit in a real drain if capacity is tight.
-func (h *apiHandler) previewDrain(r *request, sn *state.Snapshot, id cluster.ID) (readResult, error) {
-	node := sn.Node(id)
-	if node == nil {
-		return readResult{}, cluster.Errorf(cluster.CodeNotFound, "node not found")
-	}
-	keys := []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Nodes)}
-	return readResult{keys, func(api.Meta) (any, error) {
-		moves := []cluster.Move{}
-		plans := map[cluster.JobKey]scheduler.Preview{}
-		for a := range sn.AllocsByNode(id) {
-			job := sn.Job(a.Namespace(), a.JobID())
-			if a.Terminal() || job == nil || !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: job.Namespace, Job: job.ID}) {
-				continue
-			}
-			preview, known := plans[job.Key()]
-			if !known {
-				if err := r.Context().Err(); err != nil { // there may be many jobs, and the caller is gone
-					return nil, err
-				}
-				eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerNodeDrain, time.Now())
-				eval.NodeID = id
-				preview = h.Keeper.Preview(sn, job, &eval)
-				plans[job.Key()] = preview
-			}
-			moves = append(moves, plannedMove(sn, a, node, &preview))
-		}
-		slices.SortFunc(moves, func(a, b cluster.Move) int {
-			return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.JobID, b.JobID), len(a.Name)-len(b.Name), strings.Compare(a.Name, b.Name))
-		})
-		return moves, nil
-	}}, nil
-}
-
-// plannedMove returns where the plan puts an allocation that leaves its node, or why it has no
-// destination.
-func plannedMove(sn *state.Snapshot, a *cluster.Allocation, from *cluster.Node, preview *scheduler.Preview) cluster.Move {
-	move := cluster.Move{Namespace: a.Namespace(), JobID: a.JobID(), TaskGroup: a.TaskGroup, Name: a.Name(), AllocID: a.ID, FromID: from.ID, From: from.Name}
-	for i := range preview.Plan.Places {
-		if place := &preview.Plan.Places[i]; place.Previous == a.ID {
-			move.ToID = place.NodeID
-			if to := sn.Node(place.NodeID); to != nil {
-				move.To = to.Name
-			}
-			return move
-		}
-	}
-	lacking, none := preview.Plan.Eval.FailedTGAllocs[a.TaskGroup]
-	switch {
-	case a.Job.Type == cluster.JobTypeSystem || a.Job.Type == cluster.JobTypeSysBatch:
-		move.Why = "it runs on every node"
-	case none:
-		move.Stays, move.Why = true, "it cannot be placed on another node: "+strings.Join(lacking.Reasons(a.Namespace()), ", ")
-		if lacking.NodesEvaluated == 0 && lacking.NodesInPool == 0 { // the counts exclude the drained node
-			move.Why = noOtherNodeReason(sn, a.Job.NodePool, from)
-		}
-	default:
-		move.Why = "it stops without a replacement"
-	}
-	return move
-}
-
-// noOtherNodeReason explains why no other node was considered for a job in the pool.
-func noOtherNodeReason(sn *state.Snapshot, pool string, than *cluster.Node) string {
-	for n := range sn.Nodes() {
-		if n.ID != than.ID && (pool == cluster.AllNodePool || n.NodePool == pool) {
-			return fmt.Sprintf("no other node in node pool %q is eligible", pool)
-		}
-	}
-	if pool == cluster.AllNodePool || pool == cluster.DefaultNodePool {
-		return "there is no other node"
-	}
-	return fmt.Sprintf("there is no other node in node pool %q", pool)
 }
 
 // drainNode starts, updates or cancels a drain. The leader's drain loop plans the migrations.

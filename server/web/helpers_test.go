@@ -138,9 +138,6 @@ func (a *testAPI) Preview(sn *state.Snapshot, job *cluster.Job, eval *cluster.Ev
 		in.Nodes = append(in.Nodes, scheduler.Node{Node: node, Used: used.Capacity, Ports: used.Ports})
 	}
 	addPreemption(&in, sn)
-	if eval.TriggeredBy == cluster.TriggerNodeDrain {
-		in.SimulateDrain(eval.NodeID)
-	}
 	return scheduler.DryRun(in)
 }
 

@@ -1,0 +1,69 @@
+// This file finds the data that would be lost with a node.
+
+package impact
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// lostVolumes returns the volumes whose only current copy is on the node, by namespace and name.
+func (in Input) lostVolumes(h host) (all []api.VolumeImpact) {
+	node := in.Snapshot.Node(h.id)
+	if node == nil {
+		return nil
+	}
+	for v := range in.Snapshot.Volumes(cluster.AllNamespaces) {
+		local := v.Replication == nil && v.Share == nil && v.NodeID == h.id
+		if v.State == cluster.VolumeReady && !v.IsBackupTest() && (local || v.Replication != nil && v.Replication.DependsOn(h.id)) {
+			all = append(all, in.volumeImpact(v, h))
+		}
+	}
+	for _, v := range node.AnonymousVolumes {
+		all = append(all, api.VolumeImpact{Namespace: v.Namespace, Name: cluster.AllocationName(v.JobID, v.TaskGroup, int(v.Index)) + ":" + v.Path,
+			Reason: "it is an anonymous volume, which is never backed up", Remedy: "Mount a named volume at that path"})
+	}
+	for a := range in.Snapshot.AllocsByNode(h.id) {
+		if a.Terminal() {
+			continue
+		}
+		for _, request := range a.Group().Volumes {
+			name := request.SourceFor(int(a.Index))
+			if _, configured := node.HostVolume(name); configured && !request.ReadOnly {
+				all = append(all, api.VolumeImpact{Namespace: a.Namespace(), Name: name,
+					Reason: "it is a host_volume of the node's configuration, which the cluster does not back up", Remedy: "Move its data to a dynamic volume"})
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b api.VolumeImpact) int {
+		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
+	})
+	return slices.Compact(all)
+}
+
+// volumeImpact adds the last backup that outlives the node. The state has the time of only the newest one.
+func (in Input) volumeImpact(v *cluster.Volume, h host) api.VolumeImpact {
+	out := api.VolumeImpact{Namespace: v.Namespace, Name: v.Name, ID: v.ID,
+		Remedy: "Schedule backups to a bucket or to network storage", Command: "cluster backup policy set -destination NAME"}
+	switch history := v.History(); {
+	case history.Newest == nil && v.Backup != nil && v.Backup.At != 0:
+		out.Reason = "the cluster does not know where its last backup is stored"
+	case history.Newest == nil:
+	case history.Newest.Disk != "" && history.NodeID == h.id:
+		out.Reason = "its last backup is in a directory on this node"
+	case history.Newest.Disk != "" && !isAlive(in.Snapshot, history.NodeID):
+		out.Reason = "its last backup is in a directory on a node that is down or was removed"
+	default:
+		out.BackedUpAt, out.Remedy, out.Command = time.Unix(0, history.Newest.At).UTC(), "", ""
+	}
+	if v.Replication != nil {
+		out.Reason = strings.TrimSuffix("it has no other current replica; "+out.Reason, "; ")
+		out.Remedy, out.Command = onlyReplica(v).remedy, onlyReplica(v).command
+	}
+	return out
+}
