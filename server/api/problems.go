@@ -41,6 +41,7 @@ const (
 	ProblemDiskSlow            ProblemCode = "disk-slow"
 	ProblemJobUnhealthy        ProblemCode = "job-unhealthy"
 	ProblemJobBlocked          ProblemCode = "job-blocked"
+	ProblemDrainBlocked        ProblemCode = "drain-blocked"
 	ProblemDeploymentFailed    ProblemCode = "deployment-failed"
 	ProblemPeriodicFailed      ProblemCode = "periodic-failed"
 	ProblemPeriodicMissed      ProblemCode = "periodic-missed"

@@ -54,6 +54,7 @@ func Find(in Input) []api.Problem {
 	f.findLocalBackups()
 	f.findVolumesLeftBehind()
 	f.findJobProblems()
+	f.findBlockedDrains()
 	f.findProjectProblems()
 	f.findImageLimit()
 	f.findRouteOverlaps()
