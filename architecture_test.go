@@ -341,7 +341,7 @@ func libraryOf(path string) string {
 var purePackages = []string{
 	"agent/history", "agent/internal/netaliases", "cluster", "cluster/figure", "cluster/route",
 	"cmd/internal/commands/doctorcmd/doctorchecks", "internal/build/dockerfile",
-	"internal/policy/containerpolicy", "internal/policy/hostaccess", "internal/policy/labelselector",
+	"internal/policy/balance", "internal/policy/containerpolicy", "internal/policy/hostaccess", "internal/policy/labelselector",
 	"internal/project", "internal/project/colocate", "internal/project/kube", "internal/storage/arbiter",
 	"internal/storage/sharespec", "internal/storage/testrestore", "jobspec", "jobspec/compose", "jobspec/template", "scheduler",
 	"scheduler/scaling", "server/acl", "server/internal/problems", "server/internal/projects/imageupdate",

@@ -23,6 +23,9 @@
 //     one never raises it.
 //   - One allocation too many on a spread value outweighs bin packing and job anti-affinity. So
 //     spread targets are met exactly, and even spreads within one.
+//   - A group that can use more memory than it reserves avoids nodes whose memory is used up. This is
+//     a preference, under either algorithm.
+//   - With the spread algorithm, an update stays on its node; see update_node.go.
 //   - The evaluation explains placement failures. Successful placements have no explanation,
 //     because it would cost too much memory.
 package scheduler

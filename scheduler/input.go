@@ -35,6 +35,10 @@ type Input struct {
 	Volumes []*cluster.Volume       // the dynamic host volumes of the job's namespace
 	Claims  []*cluster.VolumeClaim  // the job's volume claims
 
+	// VolumeCounts is set in a dry run that chooses the node for the job's new volumes. The spread
+	// algorithm then also prefers nodes with few volumes.
+	VolumeCounts map[cluster.ID]int
+
 	Nodes         []Node // all nodes, sorted by ID; an allocation on any other node is lost
 	SnapshotIndex uint64 // the index of the state that this was read from
 	// PortHolder describes the allocation that uses a port of a node in the same state, or returns
@@ -80,6 +84,8 @@ type Node struct {
 	Units     cluster.Units // cores and devices that they hold
 	// Emptied is set if the node is draining and only system jobs remain on it.
 	Emptied bool
+	// LowOnMemory is set while the node reports that its memory is used up, whatever is reserved.
+	LowOnMemory bool
 	// Silent is the time since the node last renewed its lease, on the leader's own timer. It is at
 	// most the time since the election.
 	Silent time.Duration

@@ -79,7 +79,7 @@ func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, le
 		node = p.stopFirstNode(r, a)
 	}
 	if node < 0 {
-		node = r.best(p.penaltyNodes(a))
+		node = p.bestOrPreviousNode(r, a, role)
 	} else if r.scorers[node] == 0 {
 		node = -1
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/balance"
 )
 
 // minHeapPlacements is the number of placements from which building a heap is cheaper than scanning
@@ -26,6 +27,7 @@ type ranker struct {
 	index           int32      // the allocation index, if it matters; see perAllocNeeds
 	exclusiveReason *rejection // see planner.exclusiveVolumeReason
 	emptiest        bool       // prefer the emptiest node (spread algorithm)
+	overcommits     bool       // a task can use more memory than it reserves
 
 	grants grantAssigner // assigns the tasks' grants
 
@@ -56,6 +58,7 @@ func newRanker(p *planner, j *cluster.Job, g *cluster.TaskGroup, placements int,
 		index:           index,
 		exclusiveReason: p.exclusiveVolumeReason(g),
 		emptiest:        p.in.Config.SchedulerAlgorithm == cluster.AlgorithmSpread,
+		overcommits:     slices.ContainsFunc(g.Tasks, canExceedReservation),
 		grants:          newGrantAssigner(g, p.in.Config),
 		feasibility:     make([]feasibility, len(p.nodes)),
 		score:           make([]float64, len(p.nodes)),
@@ -185,6 +188,12 @@ func (r *ranker) rate(node int) {
 	sum, parts := binPackScore(rest, total), uint8(1)
 	if r.emptiest {
 		sum = 1 - sum
+		if counts := r.p.in.VolumeCounts; counts != nil {
+			sum /= 1 + balance.VolumeCounts(counts).LoadWithNew(n.Node)
+		}
+	}
+	if r.lowOnMemory(node) {
+		sum -= lowMemoryPenalty
 	}
 	if score, message := r.grants.deviceScore(n); message {
 		sum, parts = sum+score, parts+1
@@ -200,6 +209,18 @@ func (r *ranker) rate(node int) {
 	}
 	r.score[node], r.scorers[node] = math.Round(sum*scoreResolution)/scoreResolution, parts
 }
+
+// lowMemoryPenalty outweighs the algorithm's score together with job anti-affinity or an affinity.
+const lowMemoryPenalty = 2
+
+// canExceedReservation reports whether the task is a container whose memory limit is missing or above
+// its reservation. Compose services and pods that reserve nothing are: they get a nominal reservation.
+func canExceedReservation(t cluster.Task) bool {
+	return t.HasUnlimitedMemory() || t.MemoryHardLimitMB() > t.Resources.MemoryMB
+}
+
+// lowOnMemory reports whether the group avoids the node because its memory is used up.
+func (r *ranker) lowOnMemory(node int) bool { return r.overcommits && r.p.nodes[node].LowOnMemory }
 
 // maxScorers is the number of scorers apart from spread: bin packing, job anti-affinity, node
 // affinity and device affinity.

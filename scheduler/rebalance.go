@@ -266,14 +266,15 @@ func (p *planner) bestMove(r *ranker, home int, a *cluster.Allocation) moveGain 
 	}()
 	best := moveGain{}
 	for node, parts := range r.scorers {
-		if parts == 0 || node == home || r.affinity != nil && r.affinity[node] < r.affinity[home] {
+		if parts == 0 || node == home || r.lowOnMemory(node) || r.affinity != nil && r.affinity[node] < r.affinity[home] {
 			continue
 		}
 		g := moveGain{from: home, to: node, spread: r.boost(node) - r.boost(home), peers: r.peers[home] - r.peers[node]}
 		was := p.nodes[node]
+		idle := p.nodeLoad(node)
 		p.nodes[node] = was.With(&Placement{Needs: r.need})
-		g.load = used - p.nodeLoad(node)
-		p.nodes[node] = was
+		busy := p.nodeLoad(node)
+		p.nodes[node], g.load = was, used-busy
 		if -1e-6 < g.spread && g.spread < 1e-6 {
 			g.spread = 0
 		}
@@ -285,7 +286,8 @@ func (p *planner) bestMove(r *ranker, home int, a *cluster.Allocation) moveGain 
 			continue
 		case g.peers > 0:
 			g.why = fmt.Sprintf("node %s has fewer allocations of the group", name)
-		case g.load >= minLoadGain:
+		case g.load >= minLoadGain,
+			r.emptiest && g.load > max(busy-idle, used-p.nodeLoad(home))/2: // small reservations never reach minLoadGain
 			g.why = fmt.Sprintf("node %s has more free capacity", name)
 		default:
 			continue

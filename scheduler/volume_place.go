@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hosthealth"
+	"github.com/cluster/cluster/internal/policy/balance"
 	"github.com/cluster/cluster/internal/text/bytesize"
 )
 
@@ -16,6 +18,20 @@ import (
 // ready, feasible and have no volume of that name. Per-allocation volumes of one group, such as
 // data[0] and data[1], are spread over different nodes. volumes are all existing volumes.
 func PlaceVolume(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume) (*cluster.Node, error) {
+	return placeVolume(v, nodes, volumes, func(_, _ *cluster.Node) int { return 0 })
+}
+
+// SpreadVolume is PlaceVolume for the spread algorithm. It chooses the node with the fewest volumes for
+// its memory. Nodes with a nearly full disk come last.
+func SpreadVolume(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume) (*cluster.Node, error) {
+	counts := balance.CountVolumes(slices.Values(volumes))
+	return placeVolume(v, nodes, volumes, func(a, b *cluster.Node) int {
+		return cmp.Or(cmp.Compare(diskShortage(a), diskShortage(b)), cmp.Compare(counts.LoadWithNew(a), counts.LoadWithNew(b)))
+	})
+}
+
+// placeVolume ranks the nodes by compare, lowest first, before it ranks them by free space.
+func placeVolume(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume, compare func(a, b *cluster.Node) int) (*cluster.Node, error) {
 	taken, named, alike := map[cluster.ID]int64{}, map[cluster.ID]bool{}, map[cluster.ID]int{}
 	base, numbered := cutIndex(v.Name)
 	for _, other := range volumes {
@@ -47,7 +63,8 @@ func PlaceVolume(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Vo
 			reasons[reason]++
 			continue
 		}
-		if best == nil || cmp.Or(cmp.Compare(alike[best.ID], alike[n.ID]), cmp.Compare(free, limit), strings.Compare(best.Name, n.Name), best.ID.Compare(n.ID)) > 0 {
+		if best == nil || cmp.Or(cmp.Compare(alike[best.ID], alike[n.ID]), compare(best, n), cmp.Compare(free, limit),
+			strings.Compare(best.Name, n.Name), best.ID.Compare(n.ID)) > 0 {
 			best, limit = n, free
 		}
 	}
@@ -109,4 +126,10 @@ func freeDiskBytes(n *cluster.Node) int64 {
 		return free
 	}
 	return int64(n.NodeResources.Disk.DiskMB) << 20
+}
+
+// diskShortage judges the free space that the node had when its agent started.
+func diskShortage(n *cluster.Node) hosthealth.Level {
+	total, _ := strconv.ParseUint(n.Attributes["unique.storage.bytestotal"], 10, 64) // 0 counts as enough
+	return hosthealth.DiskSpace(uint64(max(0, freeDiskBytes(n))), total, false)
 }
