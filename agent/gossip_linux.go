@@ -190,7 +190,7 @@ func (a *agent) watchFaults(ctx context.Context) error {
 		c.RaftLog = func() error { return a.server.Leadership().Trouble }
 	}
 	if a.client != nil {
-		c.Volumes = a.client.WritableVolumes
+		c.Volumes, c.Memory = a.client.WritableVolumes, true
 	}
 	if a.replicas != nil {
 		c.Replicated = a.replicas.Mounted

@@ -22,6 +22,7 @@ type NodeFaultKind string
 // The kinds of node faults.
 const (
 	FaultDiskSpace     NodeFaultKind = "disk"
+	FaultLowMemory     NodeFaultKind = "memory" // only the scheduler uses it; it is not a problem
 	FaultRaftLog       NodeFaultKind = "raft-log"
 	FaultRaftDataLost  NodeFaultKind = "raft-lost" // the server waits to rejoin
 	FaultBackupFailed  NodeFaultKind = "backup-failed"

@@ -1,6 +1,6 @@
-// Package faults watches for the faults that only a node itself can observe: a disk that fills up, a
-// Raft log that cannot be written, and backups that fail or are overdue. The node gossips them, and
-// the servers add them to the problem list.
+// Package faults watches for the faults that only a node itself can observe: a disk that fills up,
+// memory that is used up, a Raft log that cannot be written, and backups that fail or are overdue. The
+// node gossips them, for the servers' problem list and the scheduler.
 package faults
 
 import (
@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/shirou/gopsutil/v4/mem"
 
 	"github.com/cluster/cluster/agent/internal/storage/autobackup"
 	"github.com/cluster/cluster/cluster"
@@ -23,6 +25,7 @@ type Config struct {
 	Dirs       []string                // those that do not exist are ignored
 	Volumes    func() []cluster.Volume // those whose free space matters; nil on a server-only node
 	Replicated func() []cluster.Volume // the mounted replicated volumes; can be nil
+	Memory     bool                    // whether to watch the host's memory
 	Backups    *autobackup.Tracker
 	RaftLog    func() error    // returns why the log cannot be written; nil on a client-only node
 	Rejoin     func() error    // returns why the server cannot rejoin Raft; nil on a client-only node
@@ -42,7 +45,7 @@ func (m *Monitor) Faults() []cluster.NodeFault {
 	return m.faults
 }
 
-// checkInterval is the time between checks, each of which costs two system calls per directory.
+// checkInterval is the time between checks, each of which costs a few system calls per directory.
 const checkInterval = 5 * time.Second
 
 // Run checks for faults until ctx is done.
@@ -72,6 +75,8 @@ type observation struct {
 	raftLog error
 	rejoin  error
 	backups []autobackup.Status
+
+	availableMemory, totalMemory uint64 // bytes; 0 if unknown
 }
 
 // diskUsage describes the file system of a directory. A total of 0 means no limit.
@@ -104,6 +109,11 @@ func observe(c Config, read func(dir string) (diskio.Usage, error)) observation 
 			if u, err := read(v.HostPath); err == nil { // the replica's status has the bytes
 				o.disks = append(o.disks, diskUsage{dir: "its files", freeInodes: u.FreeInodes, totalInodes: u.TotalInodes, volume: v.ID})
 			}
+		}
+	}
+	if c.Memory {
+		if m, err := mem.VirtualMemory(); err == nil {
+			o.availableMemory, o.totalMemory = m.Available, m.Total
 		}
 	}
 	if c.Rejoin != nil {
@@ -142,6 +152,9 @@ func evaluate(o observation, before []cluster.NodeFault, now time.Time) (faults 
 	if o.raftLog != nil {
 		fault, _ := previous(cluster.FaultRaftLog, cluster.ID{})
 		fault.Text, fault.Critical = o.raftLog.Error(), true
+		faults = append(faults, fault)
+	}
+	if fault, active := previous(cluster.FaultLowMemory, cluster.ID{}); hosthealth.LowOnMemory(o.availableMemory, o.totalMemory, active) {
 		faults = append(faults, fault)
 	}
 	for _, usage := range o.disks {

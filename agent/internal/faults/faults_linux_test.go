@@ -99,3 +99,16 @@ func TestFullDisksAreReportedOncePerFileSystem(t *testing.T) {
 		t.Errorf("volumes of the faults = %v, want %v", got, want)
 	}
 }
+
+func TestLowMemoryEndsWellAboveItsThreshold(t *testing.T) {
+	var faults []cluster.NodeFault
+	for i, step := range []struct {
+		availableMiB, totalMiB uint64
+		low                    bool
+	}{{500, 4000, false}, {390, 4000, true}, {590, 4000, true}, {610, 4000, false}, {590, 4000, false}, {0, 0, false}, {5000, 256_000, false}} {
+		faults = evaluate(observation{availableMemory: step.availableMiB << 20, totalMemory: step.totalMiB << 20}, faults, time.Unix(1, 0))
+		if low := len(faults) == 1 && faults[0].Kind == cluster.FaultLowMemory; low != step.low {
+			t.Errorf("step %d, %+v: faults = %+v", i, step, faults)
+		}
+	}
+}
