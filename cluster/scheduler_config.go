@@ -8,7 +8,8 @@ const (
 	AlgorithmSpread  = "spread"  // the emptiest node first
 )
 
-// SchedulerConfig is the cluster-wide scheduler configuration. The zero value is the default.
+// SchedulerConfig is the cluster-wide scheduler configuration. The zero value is that of a cluster
+// that was bootstrapped by 0.4.0 or earlier; a newer one stores AlgorithmSpread.
 type SchedulerConfig struct {
 	SchedulerAlgorithm            string           // empty means AlgorithmBinpack
 	MemoryOversubscriptionEnabled bool             // whether memory_max has an effect

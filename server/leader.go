@@ -148,9 +148,15 @@ func (s *Server) establishLeadership(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("write cluster record: %w", err)
 		}
+		// Only a new cluster gets here. One without a stored algorithm uses bin packing.
+		spread, err := snapshot.PutSchedulerConfig(cluster.SchedulerConfig{SchedulerAlgorithm: cluster.AlgorithmSpread})
+		if err != nil {
+			return fmt.Errorf("write scheduler configuration: %w", err)
+		}
 		bootstrap := &state.SwapMeta{At: now, Swaps: []state.MetaSwap{
 			{Key: metakey.Cluster, New: text},
 			{Key: metakey.TypedFields, New: []byte("1")},
+			spread,
 		}}
 		if s.config.Closed { // require authentication from the first entry
 			closed, err := acl.SetEnforced(snapshot, true, now)

@@ -360,6 +360,12 @@ func (s *Server) Preview(snapshot *state.Snapshot, job *cluster.Job, eval *clust
 	return s.planner.Preview(snapshot, job, eval)
 }
 
+// PreviewWithVolumes is like Preview, for a job that needs a node for new volumes. counts has the
+// volumes of each node.
+func (s *Server) PreviewWithVolumes(snapshot *state.Snapshot, job *cluster.Job, eval *cluster.Evaluation, counts map[cluster.ID]int) scheduler.Preview {
+	return s.planner.PreviewWithVolumes(snapshot, job, eval, counts)
+}
+
 // Moves returns the moves that would spread the jobs' allocations more evenly, and the groups that
 // stay on their nodes.
 func (s *Server) Moves(snapshot *state.Snapshot, jobs []*cluster.Job) ([]cluster.Move, []cluster.RebalanceSkip) {

@@ -330,6 +330,22 @@ func TestStateSurvivesRestart(t *testing.T) {
 	}
 }
 
+func TestOnlyANewClusterGetsTheSpreadAlgorithm(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s := startServer(t, dir)
+	sn := s.Snapshot()
+	if !sn.SpreadsVolumes("") || sn.SchedulerConfigIndex() != sn.MetaIndex(metakey.Cluster) {
+		t.Errorf("configuration = %+v, want spread from the entry that bootstraps the cluster", sn.SchedulerConfigOf(""))
+	}
+	_, err := s.Apply(t.Context(), &state.SetMeta{Key: metakey.Scheduler}) // as in a cluster of an older release
+	s.must(err)
+	s.must(s.stop())
+	if config := startServer(t, dir).Snapshot().SchedulerConfigOf(""); config != (cluster.SchedulerConfig{}) {
+		t.Errorf("configuration after a restart = %+v, want none", config)
+	}
+}
+
 func TestDeploymentContinuesAfterRestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -23,6 +23,9 @@ type Colocation struct {
 	// Replication is set if the volumes will be replicated. ReplicatedBytes is their total size.
 	Replication     *cluster.ReplicationSpec `json:",omitempty"`
 	ReplicatedBytes int64                    `json:",omitempty"`
+	// PlannedVolumes has the node of each volume that the caller is about to create, so that the spread
+	// algorithm counts it. Servers up to 0.4.0 ignore it.
+	PlannedVolumes []cluster.ID `json:",omitempty"`
 }
 
 // ColocationRequest is the part of a JobPlanRequest that asks for a node.

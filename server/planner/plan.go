@@ -201,7 +201,7 @@ func (p *Planner) schedulerInput(snapshot *state.Snapshot, eval *cluster.Evaluat
 func (p *Planner) schedulerNodes(snapshot *state.Snapshot, key cluster.JobKey, job *cluster.Job) []scheduler.Node {
 	nodes := p.overlay.nodes(snapshot, key)
 	if job == nil || !job.IsSystem() {
-		nodes = p.excludeGossipDead(nodes)
+		nodes = p.markLowMemory(p.excludeGossipDead(nodes))
 	}
 	return p.addSilenceDurations(nodes, time.Now())
 }
@@ -302,6 +302,15 @@ func (p *Planner) excludeGossipDead(nodes []scheduler.Node) []scheduler.Node {
 			closed.SchedulingEligibility = cluster.NodeIneligible
 			nodes[i].Node = &closed
 		}
+	}
+	return nodes
+}
+
+// markLowMemory marks the nodes that gossip that their memory is used up.
+func (p *Planner) markLowMemory(nodes []scheduler.Node) []scheduler.Node {
+	members := p.config.Members()
+	for i := range nodes {
+		nodes[i].LowOnMemory = slices.ContainsFunc(members[nodes[i].ID].Faults, func(f cluster.NodeFault) bool { return f.Kind == cluster.FaultLowMemory })
 	}
 	return nodes
 }
@@ -435,7 +444,13 @@ func (p *Planner) watchRevivedNodes(ctx context.Context, f func()) {
 // Preview schedules an evaluation as the leader would now, for a job that is not registered or a
 // drain that has not started. It changes nothing.
 func (p *Planner) Preview(snapshot *state.Snapshot, job *cluster.Job, eval *cluster.Evaluation) scheduler.Preview {
+	return p.PreviewWithVolumes(snapshot, job, eval, nil)
+}
+
+// PreviewWithVolumes is like Preview, with scheduler.Input.VolumeCounts.
+func (p *Planner) PreviewWithVolumes(snapshot *state.Snapshot, job *cluster.Job, eval *cluster.Evaluation, counts map[cluster.ID]int) scheduler.Preview {
 	in := p.inputWithNodes(snapshot, eval, p.schedulerNodes(snapshot, jobOf(eval), job))
+	in.VolumeCounts = counts
 	in.Job, in.Config = job, p.schedulerConfig(snapshot, job)
 	in.Volumes, in.Claims = volumesAndClaims(snapshot, job)
 	p.addPreemption(&in, snapshot)

@@ -233,6 +233,20 @@ func TestRetryIgnoresTypedReasonsThatWereNotStored(t *testing.T) {
 	}
 }
 
+func TestSchedulerSeesLowMemoryFromGossip(t *testing.T) {
+	l := newTestState(t)
+	l.readyNode()
+	p, _ := l.planner()
+	for kind, want := range map[cluster.NodeFaultKind]bool{cluster.FaultLowMemory: true, cluster.FaultDiskSpace: false} {
+		p.config.Members = func() map[cluster.ID]cluster.Member {
+			return map[cluster.ID]cluster.Member{nodeID: {Record: cluster.Record{Faults: []cluster.NodeFault{{Kind: kind}}}}}
+		}
+		if got := p.schedulerNodes(l.Snapshot(), cluster.JobKey{}, nil)[0].LowOnMemory; got != want {
+			t.Errorf("with the fault %s, LowOnMemory = %v, want %v", kind, got, want)
+		}
+	}
+}
+
 // Gossip can be wrong about a node for a second or two, without any change of the node's status.
 func TestNodeThatIsDeadInGossipLosesNoPlacement(t *testing.T) {
 	for jobType, want := range map[string]struct{ allocs, blocked int }{

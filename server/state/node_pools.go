@@ -59,6 +59,12 @@ func (sn *Snapshot) SchedulerConfigOf(pool string) cluster.SchedulerConfig {
 	return config.In(own)
 }
 
+// SpreadsVolumes reports whether the new volumes of a node pool follow the spread algorithm. "" stands
+// for the default pool.
+func (sn *Snapshot) SpreadsVolumes(pool string) bool {
+	return sn.SchedulerConfigOf(cmp.Or(pool, cluster.DefaultNodePool)).SchedulerAlgorithm == cluster.AlgorithmSpread
+}
+
 // IsEvalBrokerPaused reports whether an operator has paused scheduling.
 func (sn *Snapshot) IsEvalBrokerPaused() bool {
 	config, _ := sn.SchedulerConfig()

@@ -132,8 +132,12 @@ func (a *testAPI) Collect(context.Context) error { return nil }
 
 // Preview plans on the current state, with no plans in flight.
 func (a *testAPI) Preview(sn *state.Snapshot, job *cluster.Job, eval *cluster.Evaluation) scheduler.Preview {
+	return a.PreviewWithVolumes(sn, job, eval, nil)
+}
+
+func (a *testAPI) PreviewWithVolumes(sn *state.Snapshot, job *cluster.Job, eval *cluster.Evaluation, counts map[cluster.ID]int) scheduler.Preview {
 	in := scheduler.Input{Now: time.Unix(100, 0), Eval: eval, Job: job, Allocs: slices.Collect(sn.AllocsByJob(job.Namespace, job.ID)),
-		Deployment: sn.LatestDeployment(job.Namespace, job.ID), SnapshotIndex: sn.Index()}
+		Deployment: sn.LatestDeployment(job.Namespace, job.ID), SnapshotIndex: sn.Index(), Config: sn.SchedulerConfigOf(job.NodePool), VolumeCounts: counts}
 	for node, used := range sn.Usages() {
 		in.Nodes = append(in.Nodes, scheduler.Node{Node: node, Used: used.Capacity, Ports: used.Ports})
 	}

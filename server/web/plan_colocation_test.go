@@ -53,3 +53,26 @@ func TestColocationChoosesNodeForAllJobsAndTheirVolume(t *testing.T) {
 		}
 	}
 }
+
+func TestColocationSpreadsPlannedVolumesOnlyWithSpread(t *testing.T) {
+	for algorithm, want := range map[string]int{cluster.AlgorithmBinpack: 1, cluster.AlgorithmSpread: 2} {
+		w := newTestAPI(t)
+		job, err := cluster.DecodeJob([]byte(jobText("db")))
+		if err := errors.Join(err, w.Register(t.Context(), newNode(nodeID, "one")), w.Register(t.Context(), newNode(otherID, "two"))); err != nil {
+			t.Fatal(err)
+		}
+		w.mustDo("PUT", api.SchedulerWrite.Path, `{"SchedulerAlgorithm": "`+algorithm+`"}`)
+		colocation, counts := api.Colocation{Groups: map[string][]string{"db": {"app"}}}, map[cluster.ID]int{}
+		for range 4 {
+			node, err := w.client.ColocateJobs(t.Context(), []*cluster.Job{job}, colocation)
+			if err != nil {
+				t.Fatal(err)
+			}
+			colocation.PlannedVolumes = append(colocation.PlannedVolumes, node)
+			counts[node]++
+		}
+		if len(counts) != want || counts[colocation.PlannedVolumes[0]] != 4/want {
+			t.Errorf("%s: volumes by node = %v, want them evenly on %d nodes", algorithm, counts, want)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -64,12 +65,14 @@ func (h *apiHandler) writeScheduler(r *request) (writeResult, error) {
 		if err != nil {
 			return writeResult{}, err
 		}
-		if check != "" && old.ModifyIndex != want {
+		neverChanged := old.ModifyIndex == sn.MetaIndex(metakey.Cluster) // since the bootstrap stored it
+		if check != "" && old.ModifyIndex != want && !(want == 0 && neverChanged) {
 			return writeResult{api.SchedulerUpdate{Index: sn.Index()}, sn.Index()}, nil
 		}
 		next := req.SchedulerConfig
 		next.PauseEvalBroker, next.CreateIndex, next.ModifyIndex = req.PauseEvalBroker, old.CreateIndex, 0
 		next.PreemptionConfig = preemption
+		next.SchedulerAlgorithm = cmp.Or(next.SchedulerAlgorithm, old.SchedulerAlgorithm)
 		swap, err := sn.PutSchedulerConfig(next)
 		if err != nil {
 			return writeResult{}, err

@@ -5,7 +5,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
+	"github.com/cluster/cluster/server/state"
 )
 
 func TestSchedulerConfiguration(t *testing.T) {
@@ -34,6 +37,10 @@ func TestSchedulerConfiguration(t *testing.T) {
 	if updated, err := w.client.PutSchedulerSettings(t.Context(), api.SchedulerSettings{}, &old); !updated || err != nil {
 		t.Errorf("with the current index: updated %v, %v; want true", updated, err)
 	}
+	if now = read(); now.SchedulerAlgorithm != "spread" || now.MemoryOversubscriptionEnabled {
+		t.Errorf("without an algorithm: %+v, want spread still, and no oversubscription", now)
+	}
+	w.mustDo("PUT", path, `{"SchedulerAlgorithm": "binpack"}`)
 	if now = read(); now.SchedulerAlgorithm != "binpack" || now.CreateIndex != old || now.ModifyIndex <= old {
 		t.Errorf("changed back: %+v, want binpack at a newer index", now)
 	}
@@ -77,5 +84,18 @@ func TestIneffectiveMemoryMaxWarnsOnce(t *testing.T) {
 	}
 	if got := w.do("PUT", "/v1/node/pool/big", `{"SchedulerConfiguration": {"SchedulerAlgorithm": "x"}}`); got.status != 400 {
 		t.Errorf("unknown algorithm: %d %s, want 400", got.status, got.body)
+	}
+}
+
+func TestCheckIndexZeroMatchesTheBootstrapConfiguration(t *testing.T) {
+	w := newTestAPI(t)
+	spread, _ := w.Snapshot().PutSchedulerConfig(cluster.SchedulerConfig{SchedulerAlgorithm: cluster.AlgorithmSpread})
+	if _, err := w.Apply(t.Context(), &state.SwapMeta{Swaps: []state.MetaSwap{{Key: metakey.Cluster, New: []byte("{}")}, spread}}); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []bool{true, false} {
+		if updated, err := w.client.PutSchedulerSettings(t.Context(), api.SchedulerSettings{PauseEvalBroker: true}, new(uint64(0))); updated != want || err != nil {
+			t.Errorf("updated %v, %v; want %v", updated, err, want)
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -202,7 +203,7 @@ func (p *planner) nodeWithData(ctx context.Context, group project.NodeGroup) (no
 // it prefers the node of the client's agent, where the user is most likely to have paths and devices.
 func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []string, local bool) (cluster.ID, error) {
 	volumes = slices.DeleteFunc(slices.Clone(volumes), p.isShared)
-	c := api.Colocation{Groups: map[string][]string{}, Volume: cmp.Or(volumes...), KeptPorts: p.keptPorts()}
+	c := api.Colocation{Groups: map[string][]string{}, Volume: cmp.Or(volumes...), KeptPorts: p.keptPorts(), PlannedVolumes: p.plannedVolumes()}
 	p.addReplication(&c, volumes)
 	c.Prefer = p.plan.Record.WriterNodes[jobs[0].ID]
 	if local {
@@ -230,6 +231,11 @@ func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []s
 		"but no single node can run all their containers: check their ports, replicas and placement, "+
 		"or see why a node does not fit with %s",
 		p.config.Name, strings.Join(services, ", "), p.config.Terms.Node)
+}
+
+// plannedVolumes returns api.Colocation.PlannedVolumes for the nodes that were chosen so far.
+func (p *planner) plannedVolumes() []cluster.ID {
+	return slices.DeleteFunc(slices.SortedFunc(maps.Values(p.newVolumes), cluster.ID.Compare), cluster.ID.IsZero)
 }
 
 // colocateJobs leaves the choice to the servers. If they are too old, or the request too large, it

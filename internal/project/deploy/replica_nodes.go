@@ -55,7 +55,7 @@ func (p *planner) findReplicaNode(ctx context.Context, j *selectedJob, volumes [
 			replicas[node]++
 		}
 	}
-	c := api.Colocation{Groups: map[string][]string{j.ID: j.dataGroups()}, Volume: volumes[0], KeptPorts: p.keptPorts()}
+	c := api.Colocation{Groups: map[string][]string{j.ID: j.dataGroups()}, Volume: volumes[0], KeptPorts: p.keptPorts(), PlannedVolumes: p.plannedVolumes()}
 	p.addReplication(&c, volumes)
 	for most := 0; ; most++ {
 		var excluded []cluster.Constraint

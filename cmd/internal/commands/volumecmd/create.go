@@ -30,9 +30,10 @@ func volumeCreate(app *cli.App) *cli.Command {
 			"  volume \"data\" { type = \"host\", source = \"data\" }\n\n" +
 			"An existing volume with that name is updated, and an incomplete one is finished. The settings can\n" +
 			"also be given in a file: HCL, API JSON, or Nomad's CSI volume specification.\n\n" +
-			"In the class local, it is a directory on -node, or on the node with the most free space. In a class\n" +
-			"that is a share, it is a directory there, which every node can use. Without -class it gets the\n" +
-			"default class, except that -node makes it local instead of shared.\n\n" +
+			"In the class local, it is a directory on -node. Without -node, the spread algorithm chooses the node\n" +
+			"with the fewest volumes, and binpack the one with the most free space: give volumes that one task\n" +
+			"group mounts the same -node. In a class that is a share, it is a directory there, which every node\n" +
+			"can use. Without -class it gets the default class, except that -node makes it local instead of shared.\n\n" +
 			"With -replicas 2, it is a file system of a fixed size that is mirrored to a second node, and fails\n" +
 			"over with its tasks. Run the command again to grow it, or to convert an existing volume; a\n" +
 			"conversion stops the volume's tasks until the copy is verified.",

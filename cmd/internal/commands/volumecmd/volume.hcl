@@ -17,7 +17,7 @@ type = "host"
 # or "lease" after 20 seconds, which risks the data.
 # failover = "fenced"
 
-# A local volume is created on the matching node with the most free space. Use node_id to select
+# A local volume is created on the matching node that the scheduler chooses. Use node_id to select
 # a node, or node_pool to select a pool.
 constraint {
   attribute = "${attr.kernel.name}"

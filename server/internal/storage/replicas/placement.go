@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/balance"
 	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/state"
 )
@@ -23,6 +24,7 @@ type inventory struct {
 	sn       *state.Snapshot
 	reserved map[cluster.ID]int64
 	devices  map[nodeDevice]cluster.ID // the volume on each
+	copies   balance.VolumeCounts      // local volumes and replicas
 }
 
 type nodeDevice struct {
@@ -31,10 +33,13 @@ type nodeDevice struct {
 }
 
 func takeInventory(sn *state.Snapshot) inventory {
-	in := inventory{sn, map[cluster.ID]int64{}, map[nodeDevice]cluster.ID{}}
+	in := inventory{sn, map[cluster.ID]int64{}, map[nodeDevice]cluster.ID{}, balance.CountVolumes(sn.Volumes(cluster.AllNamespaces))}
 	for v := range sn.Volumes(cluster.AllNamespaces) {
 		v.AddReservedBytes(in.reserved)
 		for _, replica := range v.Replication.Stored() {
+			if replica.NodeID != v.NodeID {
+				in.copies[replica.NodeID]++
+			}
 			if replica.Device != "" {
 				in.devices[nodeDevice{replica.NodeID, replica.Device}] = v.ID
 			}
@@ -152,8 +157,8 @@ func Misplaced(sn *state.Snapshot, v *cluster.Volume) string {
 }
 
 // rankNodes returns all nodes, best first: those that can run the users, then the preferred ones in
-// their order, then by free space.
-func (s *Set) rankNodes(in inventory, preferred ...cluster.ID) []*cluster.Node {
+// their order, then with the spread algorithm by counts, and then by free space.
+func (s *Set) rankNodes(in inventory, counts balance.VolumeCounts, preferred ...cluster.ID) []*cluster.Node {
 	nodes, penalty := slices.Collect(s.sn.Nodes()), map[cluster.ID]int{}
 	for _, n := range nodes {
 		// A local volume ties the users to one node, but their constraints still rank the others.
@@ -170,8 +175,12 @@ func (s *Set) rankNodes(in inventory, preferred ...cluster.ID) []*cluster.Node {
 		}
 	}
 	position := func(n *cluster.Node) uint { return uint(slices.Index(preferred, n.ID)) } // -1 sorts last
+	load := func(*cluster.Node) float64 { return 0 }
+	if slices.ContainsFunc(s.Volumes, func(v *cluster.Volume) bool { return s.sn.SpreadsVolumes(v.NodePool) }) {
+		load = counts.LoadWithNew
+	}
 	slices.SortStableFunc(nodes, func(a, b *cluster.Node) int {
-		return cmp.Or(penalty[a.ID]-penalty[b.ID], cmp.Compare(position(a), position(b)),
+		return cmp.Or(penalty[a.ID]-penalty[b.ID], cmp.Compare(position(a), position(b)), cmp.Compare(load(a), load(b)),
 			cmp.Compare(in.free(b), in.free(a)), strings.Compare(a.Name, b.Name))
 	})
 	return nodes
@@ -240,7 +249,9 @@ func Place(sn *state.Snapshot, v *cluster.Volume, now time.Time, newID func() cl
 			minCapacity>>20, minCapacity)
 	}
 	s, spec := setOf(sn, v), *v.ReplicationSpec
-	primary, secondary, err := ChoosePair(sn, v, s.rankNodes(takeInventory(sn), append(s.replicaNodes(), spec.PreferSecondary)...))
+	// Counting only primaries makes each secondary's node the next primary's, which spreads both.
+	primaries := balance.CountVolumes(sn.Volumes(cluster.AllNamespaces))
+	primary, secondary, err := ChoosePair(sn, v, s.rankNodes(takeInventory(sn), primaries, append(s.replicaNodes(), spec.PreferSecondary)...))
 	if err != nil {
 		return err
 	}

@@ -54,6 +54,19 @@ func TestPlace(t *testing.T) {
 	}
 }
 
+func TestSpreadAlgorithmSpreadsPrimariesAndSecondaries(t *testing.T) {
+	l := newLeader(t)
+	l.Register(a, func(n *cluster.Node) { n.NodeResources.Disk.DiskMB = 1 << 20 })
+	l.Spread()
+	for _, name := range []string{"x", "y"} {
+		v := newVolume(l)
+		v.Name = name
+		l.Must(replicas.Place(l.Snapshot(), v, l.Now, l.NewID))
+		l.Save(v)
+	}
+	l.Expect("data ab, x cb pending, y ba pending")
+}
+
 func newVolume(l *leader) *cluster.Volume {
 	return &cluster.Volume{ID: l.NewID(), Namespace: "default", Name: "new", RequestedCapacityMinBytes: 1 << 30,
 		ReplicationSpec: &cluster.ReplicationSpec{Replicas: 2}}

@@ -70,7 +70,7 @@ func (s *Set) rebuildNode(replace []*cluster.Volume, veto func(*cluster.Node) st
 	var reasons []string
 	var inPlace *cluster.Node
 	in := takeInventory(s.sn)
-	for _, n := range s.rankNodes(in, s.replicaNodes()...) {
+	for _, n := range s.rankNodes(in, in.copies, s.replicaNodes()...) {
 		if !s.some(func(r *cluster.Replication) bool { return r.Primary != n.ID }) {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/internal/storage/replicas"
+	"github.com/cluster/cluster/server/internal/storage/replicas/replicastest"
 )
 
 func TestPlanPlacement(t *testing.T) {
@@ -34,6 +35,19 @@ func TestPlanPlacement(t *testing.T) {
 		}
 		if !strings.Contains(got, test.want) {
 			t.Errorf("%s: placement = %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+func TestSpreadKeepsTheVolumesOfAJobTogether(t *testing.T) {
+	w := replicastest.New(t)
+	w.Spread()
+	w.AddLocal("data", replicastest.A)
+	w.Submit("db", "abc", "data", "logs")
+	for name, want := range map[string]cluster.ID{"logs": replicastest.A, "other": replicastest.B} {
+		v, _, err := planPlacement(w.Snapshot(), &cluster.Volume{Namespace: "default", Name: name}, w.NewID())
+		if w.Must(err); v.NodeID != want {
+			t.Errorf("volume %s is on node %s, want %s", name, v.NodeID, want)
 		}
 	}
 }

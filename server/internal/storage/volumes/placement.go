@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/balance"
 	"github.com/cluster/cluster/internal/project/colocate"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/api"
@@ -20,8 +21,12 @@ import (
 // one. The error explains the last set.
 func chooseNode(sn *state.Snapshot, v *cluster.Volume, candidates ...[]*cluster.Node) (target *cluster.Node, err error) {
 	all := slices.Collect(sn.Volumes(cluster.AllNamespaces))
+	place := scheduler.PlaceVolume
+	if sn.SpreadsVolumes(v.NodePool) {
+		place = scheduler.SpreadVolume
+	}
 	for _, nodes := range candidates {
-		if target, err = scheduler.PlaceVolume(v, nodes, all); err == nil {
+		if target, err = place(v, nodes, all); err == nil {
 			break
 		}
 	}
@@ -93,7 +98,7 @@ func planPlacement(sn *state.Snapshot, want *cluster.Volume, id cluster.ID) (_ *
 			"omit the ID, or change its first eight digits", want.Name, want.ID.Short())
 	}
 	// As a last resort, a node decides whether its old copy is an obstacle.
-	target, err := chooseNode(sn, want, nodesWithoutCopy(sn, want), slices.Collect(sn.Nodes()))
+	target, err := chooseNode(sn, want, companionNodes(sn, want), nodesWithoutCopy(sn, want), slices.Collect(sn.Nodes()))
 	if err != nil {
 		return nil, false, err
 	}
@@ -101,6 +106,27 @@ func planPlacement(sn *state.Snapshot, want *cluster.Volume, id cluster.ID) (_ *
 	v.ID = cmp.Or(want.ID, id) // a given ID can reclaim data that the state no longer lists
 	v.NodeID, v.NodePool = target.ID, target.NodePool
 	return &v, false, nil
+}
+
+// companionNodes returns the nodes that have another volume which a registered job mounts together with
+// v. Spreading them would leave that job without a node. With bin packing, the result is empty.
+func companionNodes(sn *state.Snapshot, v *cluster.Volume) []*cluster.Node {
+	if !sn.SpreadsVolumes(v.NodePool) {
+		return nil
+	}
+	companions := map[string]bool{}
+	for job := range sn.Jobs(v.Namespace, "") {
+		for names := range balance.MountedTogether(job) {
+			for _, name := range names {
+				companions[name] = companions[name] || slices.Contains(names, v.Name)
+			}
+		}
+	}
+	holders := map[cluster.ID]bool{}
+	for other := range sn.Volumes(v.Namespace) {
+		holders[other.NodeID] = holders[other.NodeID] || companions[other.Name] && other.Share == nil
+	}
+	return slices.DeleteFunc(nodesWithoutCopy(sn, v), func(n *cluster.Node) bool { return !holders[n.ID] })
 }
 
 // sharesBackupNames reports whether another volume, in any namespace, has the same name and short ID.

@@ -77,6 +77,13 @@ func (c *Cluster) Register(id cluster.ID, edit func(*cluster.Node)) {
 	c.Commit(&state.NodeStatus{ID: id, Status: cluster.NodeStatusReady})
 }
 
+// Spread selects the spread algorithm.
+func (c *Cluster) Spread() {
+	swap, err := c.Snapshot().PutSchedulerConfig(cluster.SchedulerConfig{SchedulerAlgorithm: cluster.AlgorithmSpread})
+	c.Must(err)
+	c.Commit(&state.SwapMeta{Swaps: []state.MetaSwap{swap}})
+}
+
 // Down marks a node as down.
 func (c *Cluster) Down(id cluster.ID) {
 	c.Commit(&state.NodeStatus{ID: id, Status: cluster.NodeStatusDown})
