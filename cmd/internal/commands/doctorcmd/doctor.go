@@ -27,7 +27,7 @@ func Command(app *cli.App) *cli.Command {
 		Name: "doctor", Short: "check all nodes for problems, and suggest fixes",
 		Long: "Each node measures its host and probes the ports of a few other nodes. Nothing is changed. A node\n" +
 			"that is down or too old is reported as not checked. The checks are:\n\n" +
-			"  " + strings.Join(doctorchecks.Names()[:6], ", ") + ",\n  " + strings.Join(doctorchecks.Names()[6:], ", ") + "\n\n" +
+			"  " + strings.Join(doctorchecks.Names()[:8], ", ") + ",\n  " + strings.Join(doctorchecks.Names()[8:], ", ") + "\n\n" +
 			"Exit status: 0 if there are no findings, 2 if there are any, and 1 if the command failed.",
 		Example: "cluster doctor\ncluster doctor -node web1 -json\ncluster doctor -skip backups,resolver",
 		Flags: []cli.Flag{
@@ -184,7 +184,7 @@ func gatherNodeFacts(c *cli.Context, client *api.Client, in doctorchecks.Input) 
 	_ = group.Wait() // the nodes have the errors
 }
 
-// gatherClusterFacts reads the backups, certificates and jobs from the cluster state.
+// gatherClusterFacts reads the backups, certificates, jobs and their placement from the cluster state.
 func gatherClusterFacts(c *cli.Context, client *api.Client, in *doctorchecks.Input) {
 	ctx, cancel := context.WithTimeout(c.Ctx(), c.Duration("timeout"))
 	defer cancel()
@@ -197,9 +197,38 @@ func gatherClusterFacts(c *cli.Context, client *api.Client, in *doctorchecks.Inp
 	in.Unavailable[doctorchecks.CheckBackups] = cmp.Or(backupErr, volumesErr)
 	gatherBackupSchedules(ctx, client, in, c.App.Now())
 	in.Certificates, _, in.Unavailable[doctorchecks.CheckCertificates] = client.Certificates(ctx, api.Query{Stale: true})
-	if !slices.Contains(in.Skip, doctorchecks.CheckHostAccess) {
-		in.Jobs, in.Unavailable[doctorchecks.CheckHostAccess] = readActiveJobs(ctx, client)
+	var placementErr, jobsErr error
+	if !slices.Contains(in.Skip, doctorchecks.CheckBalance) {
+		in.Placement, placementErr = readPlacement(ctx, client)
 	}
+	if !slices.Contains(in.Skip, doctorchecks.CheckHostAccess) || len(in.Placement.Nodes) > 0 {
+		in.Jobs, jobsErr = readActiveJobs(ctx, client)
+	}
+	in.Unavailable[doctorchecks.CheckHostAccess], in.Unavailable[doctorchecks.CheckBalance] = jobsErr, placementErr
+	if err := cmp.Or(jobsErr, volumesErr); err != nil && len(in.Placement.Nodes) > 0 {
+		in.Placement, in.Unavailable[doctorchecks.CheckBalance] = doctorchecks.Placement{}, err
+	}
+}
+
+// readPlacement returns the zero value with an error, and for fewer than two eligible nodes.
+func readPlacement(ctx context.Context, client *api.Client) (none doctorchecks.Placement, _ error) {
+	stale := api.Query{Stale: true}
+	nodes, _, err := client.Nodes(ctx, api.Query{Stale: true, Params: map[string][]string{"resources": {"true"}}})
+	nodes = slices.DeleteFunc(nodes, func(n api.NodeListStub) bool {
+		return n.Status != cluster.NodeStatusReady || n.SchedulingEligibility != cluster.NodeEligible
+	})
+	if err != nil || len(nodes) < 2 {
+		return none, err
+	}
+	loads, _, loadsErr := client.NodeLoads(ctx, 0, stale)
+	pools, _, poolsErr := client.NodePools(ctx, stale)
+	var scheduler api.SchedulerResponse
+	_, schedulerErr := client.Get(ctx, api.SchedulerRead.Path, stale, &scheduler)
+	rebalancing, movesErr := client.Moves(ctx, nil, api.Query{Namespace: cluster.AllNamespaces, Stale: true})
+	if err := cmp.Or(loadsErr, poolsErr, schedulerErr, movesErr); err != nil {
+		return none, err
+	}
+	return doctorchecks.Placement{Nodes: nodes, Loads: loads, Pools: pools, Config: scheduler.SchedulerConfig.SchedulerConfig, Moves: rebalancing.Moves}, nil
 }
 
 // gatherBackupSchedules finds out which backups the servers judge by a schedule. Where that cannot be

@@ -14,6 +14,7 @@ import (
 // The names of the checks. Scripts rely on them.
 const (
 	CheckBackups      = "backups"
+	CheckBalance      = "balance"
 	CheckCertificates = "certificates"
 	CheckCgroups      = "cgroups"
 	CheckClock        = "clock"
@@ -36,7 +37,8 @@ var checks = []struct {
 	name  string
 	judge func(*report, Input)
 }{
-	{CheckBackups, judgeBackups}, {CheckCertificates, judgeCertificates}, {CheckCgroups, judgeCgroups}, {CheckClock, judgeClocks},
+	{CheckBackups, judgeBackups}, {CheckBalance, judgeBalance},
+	{CheckCertificates, judgeCertificates}, {CheckCgroups, judgeCgroups}, {CheckClock, judgeClocks},
 	{CheckContainers, judgeContainers}, {CheckDiskSpace, judgeDiskSpace}, {CheckFirewall, judgeFirewalls}, {CheckFsync, judgeFsync},
 	{CheckHostAccess, judgeHostAccess}, {CheckMTU, judgeMTU}, {CheckNeedrestart, judgeNeedrestart},
 	{CheckPorts, judgePorts}, {CheckReplication, judgeReplication}, {CheckResolver, judgeResolvers}, {CheckVersions, judgeVersions},
@@ -85,6 +87,7 @@ type Input struct {
 	Volumes      []api.VolumeStub
 	Certificates []cluster.CertificateStatus // of the ingress
 	Jobs         []*cluster.Job              // those that can still start tasks
+	Placement    Placement
 	// Scheduled has the volumes that have a backup schedule, and the zero ID if the cluster state has
 	// one. The servers judge those by their schedules, and report delays in Problems.
 	Scheduled map[cluster.ID]bool
