@@ -142,19 +142,19 @@ func Qualified(namespace, name string) string {
 
 // Detail says where a service would fail over to, or why it would not. It is "" for an unaffected one.
 func Detail(s api.ServiceImpact) string {
-	reason := s.Reason
-	if reason == "" && s.DependsOn != "" {
-		reason = "it depends on " + s.DependsOn
-	}
 	var parts []string
 	if s.Outcome == api.OutcomeDegraded {
 		parts = append(parts, fmt.Sprintf("%d of %s would run", s.RunningAfter, plural(s.Running, "allocation")))
 	}
 	if len(s.To) > 0 && s.Outcome != api.OutcomeStaysDown {
-		parts = append(parts, "to "+Names(lists.AppendUnique([]string(nil), s.To...), maxSummaryNodes))
+		to := "to " + Names(lists.AppendUnique([]string(nil), s.To...), maxSummaryNodes)
+		if s.Delay > 0 {
+			to += ", after a wait of " + s.Delay.String()
+		}
+		parts = append(parts, to)
 	}
-	if reason != "" {
-		parts = append(parts, reason)
+	if s.Reason != "" {
+		parts = append(parts, s.Reason)
 	}
 	return strings.Join(parts, "; ")
 }

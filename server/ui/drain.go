@@ -71,7 +71,7 @@ func (p *drainPage) addPreview(impact *api.NodeImpact, moves []cluster.Move) {
 	stuck := impacttext.Services(impact, api.OutcomeStaysDown, api.OutcomeDegraded)
 	for _, s := range stuck {
 		row := serviceImpactRow(s)
-		if s.Outcome == api.OutcomeStaysDown && s.DependsOn == "" {
+		if s.Outcome == api.OutcomeStaysDown && s.OnNode > 0 && s.RunningAfter == 0 {
 			row.Text = "stays here: " + row.Text
 		}
 		stuckRows = append(stuckRows, row)

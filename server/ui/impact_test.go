@@ -23,8 +23,8 @@ func newImpactUI(t *testing.T) *testUI {
 	w.responses[impactRequest] = []api.NodeImpact{{NodeID: atticID, Node: "attic", Outage: true, Hidden: 1,
 		Quorum: &api.ClusterImpact{Reason: "two servers remain"},
 		Services: []api.ServiceImpact{
-			{JobID: "db", Name: "db", Outcome: api.OutcomeStaysDown, Reason: "its volume is on this node", Remedy: "Move it", Command: "cluster volume move data"},
-			{JobID: "shop", Name: "shop", Outcome: api.OutcomeStaysDown, DependsOn: "db"},
+			{JobID: "db", Name: "db", OnNode: 1, Outcome: api.OutcomeStaysDown, Reason: "its volume is on this node", Remedy: "Move it", Command: "cluster volume move data"},
+			{JobID: "shop", Name: "shop", Outcome: api.OutcomeStaysDown, DependsOn: "db", Reason: "it depends on db"},
 			{JobID: "web", Name: "web", Outcome: api.OutcomeFailsOver, To: []string{"cellar"}, Addresses: []api.AddressChange{{From: "a:80", To: "b:80"}}},
 			{JobID: "mail", Name: "mail", Outcome: api.OutcomeUnaffected}},
 		Volumes: []api.VolumeImpact{{Name: "data", BackedUpAt: time.Now().Add(-3 * time.Hour)}, {Name: "cache"}}}}

@@ -24,9 +24,9 @@ func (f *Cluster) impacts(node string) []api.NodeImpact {
 		n.Outage, n.Hidden, n.Ingress = true, 1, &api.ClusterImpact{Reason: "the virtual IP moves to n1"}
 		n.Services = []api.ServiceImpact{
 			stuck("shop/db", "shop_data"), stuck("two\nlines", "wiki_data"),
-			{Name: "shop/web", Outcome: api.OutcomeStaysDown, DependsOn: "shop/db"},
+			{Name: "shop/web", Outcome: api.OutcomeStaysDown, DependsOn: "shop/db", Reason: "it depends on shop/db"},
 			{Name: "queue", Outcome: api.OutcomeDegraded, Running: 2, RunningAfter: 1, Reason: "no other node has enough memory"},
-			{Name: "api", Namespace: "prod", Outcome: api.OutcomeFailsOver, To: []string{"n1", "n1"},
+			{Name: "api", Namespace: "prod", Outcome: api.OutcomeFailsOver, To: []string{"n1", "n1"}, Delay: 90 * time.Second,
 				Addresses: []api.AddressChange{{From: "192.0.2.8:80", To: "192.0.2.7:80"}}},
 			{Name: "mail", Outcome: api.OutcomeUnaffected},
 		}

@@ -4,6 +4,7 @@ package nodecmd
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,13 +29,46 @@ func startDrain(c *cli.Context, client *api.Client, id cluster.ID, req api.NodeD
 	}
 	c.Out.Line("Node %q drain strategy set", id.Short())
 	if predictErr == nil {
+		system := takeSystemServices(impact, systemJobs(c, client, impact))
 		warnOfDrain(c.Out, impact, req.DrainSpec)
+		if len(system) > 0 && !req.DrainSpec.IgnoreSystemJobs {
+			c.Out.Warn("this drain stops system jobs last, which takes down %s: add -ignore-system to leave them running",
+				termfmt.OneLine(impacttext.Names(system, maxImpactRows)))
+		}
 		return nil
 	}
 	if node, _, err := client.Node(c.Ctx(), id, api.Query{}); err != nil || node.Status == cluster.NodeStatusReady { // otherwise nothing runs there
 		c.Out.Warn("it is unknown which services this drain will stop: %s", termfmt.OneLine(impacttext.Unavailable(predictErr)))
 	}
 	return nil
+}
+
+// systemJobs returns the system jobs on the node, if the drain causes an outage and they can be read.
+func systemJobs(c *cli.Context, client *api.Client, n *api.NodeImpact) map[cluster.JobKey]bool {
+	if !n.Outage {
+		return nil
+	}
+	allocs, _, _ := client.NodeAllocations(c.Ctx(), n.NodeID, api.Query{}) // without them, they are listed like other services
+	jobs := map[cluster.JobKey]bool{}
+	for _, a := range allocs {
+		if a.Job.IsSystem() {
+			jobs[a.Job.Key()] = true
+		}
+	}
+	return jobs
+}
+
+// takeSystemServices removes the services that stay down with one of the system jobs, and returns their
+// names. The deadline does not apply to them, and they never keep a drain from finishing.
+func takeSystemServices(n *api.NodeImpact, system map[cluster.JobKey]bool) (names []string) {
+	n.Services = slices.DeleteFunc(n.Services, func(s api.ServiceImpact) bool {
+		taken := s.Outcome == api.OutcomeStaysDown && (system[cluster.JobKey{Namespace: s.Namespace, ID: s.JobID}] || system[s.DependsOnJob])
+		if taken {
+			names = append(names, impacttext.Qualified(s.Namespace, s.Name))
+		}
+		return taken
+	})
+	return names
 }
 
 // warnOfDrain prints the services that cannot leave the node to standard error, if there are any.

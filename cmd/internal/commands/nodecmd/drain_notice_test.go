@@ -28,6 +28,19 @@ func TestDrainIsPredictedBeforeItStarts(t *testing.T) {
 	}
 }
 
+func TestDrainWarnsOfSystemJobsUnlessIgnored(t *testing.T) {
+	s := newSession(t)
+	respond(s, api.NodeAllocsList, []*cluster.Allocation{{Job: &cluster.Job{ID: "dns", Namespace: "default", Type: cluster.JobTypeSystem}}})
+	respond(s, api.NodesImpact, []api.NodeImpact{{NodeID: s.Fake.Nodes[0].ID, Outage: true,
+		Services: []api.ServiceImpact{{Namespace: "default", JobID: "dns", Name: "dns", Outcome: api.OutcomeStaysDown}}}})
+	if out, _ := s.Run("node", "drain", "-enable", "-detach", "n1"); !strings.Contains(out, "last, which takes down dns") || strings.Contains(out, "in 1h") {
+		t.Errorf("got %s, want a warning without the deadline", out)
+	}
+	if out, _ := s.Run("node", "drain", "-enable", "-detach", "-ignore-system", "n1"); strings.Contains(out, "Warning") {
+		t.Errorf("with -ignore-system: got %s, want no warning", out)
+	}
+}
+
 func TestDrainStartsWithoutPrediction(t *testing.T) {
 	s := newSession(t)
 	delete(s.Fake.Handlers, api.NodesImpact)
