@@ -94,6 +94,7 @@ func TestDialogs(t *testing.T) {
 			p.dialog("node-ineligible", "Mark ineligible…", "Mark ")
 			p.press("Drain…")
 			p.see("Planned migrations")
+			p.see("Stays here: it is pinned to this node")
 			p.screenshot("drain-blocked")
 			t.Cleanup(func() { cluster(t, "node", "drain", "-disable", "-yes", node) })
 			p.click(`//*[@id="drain"]`)

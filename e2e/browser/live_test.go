@@ -1,6 +1,7 @@
 package browser
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"testing"
@@ -71,4 +72,25 @@ func TestSlowRefreshDoesNotRestoreExpiredNotice(t *testing.T) {
 	if get(p, chromedp.Evaluate[bool](`window.noticeRestored === true`)) {
 		t.Error("the refresh has restored the notice")
 	}
+}
+
+// TestImpactFollowsChanges checks that the script fetches the prediction, which a refresh leaves out.
+func TestImpactFollowsChanges(t *testing.T) {
+	slow(t)
+	var nodes []struct{ ID, Name string }
+	if err := json.Unmarshal([]byte(cluster(t, "node", "status", "-json")), &nodes); err != nil {
+		t.Fatal(err)
+	}
+	const name, impact = "pinned-later", `document.getElementById("impact").innerText`
+	home, node := open(t, desktop), open(t, phone)
+	signIn(home)
+	signIn(node)
+	home.visit("/ui/")
+	node.visit("/ui/clients/" + nodes[0].ID)
+	node.until("the first prediction", impact+`.includes("Quorum")`)
+	service(t, name, "", 1, 100, `[]`, "constraint {\n attribute = \"${node.unique.id}\"\n value = \""+nodes[0].ID+"\"\n}")
+	node.until("the pinned job in the prediction", fmt.Sprintf("%s.includes(%q)", impact, name))
+	home.until("the node in the summary", fmt.Sprintf(`/%s \(\d+ service/.test(%s)`, nodes[0].Name, impact))
+	node.screenshot("node-outage")
+	home.screenshot("cluster-outage")
 }

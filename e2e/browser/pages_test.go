@@ -163,6 +163,8 @@ func TestPages(t *testing.T) {
 		{"file", "/ui/allocations/" + instances[0].ID + "/file?path=/alloc/logs/server.stderr.0", "Download"},
 		{"files", "/ui/allocations/" + instances[0].ID + "/files", "alloc"},
 		{"node", "/ui/clients/" + nodes[0].ID, "Allocations"},
+		{"impact", "/ui/impact", "would stay down"},
+		{"node-impact", "/ui/impact/" + nodes[0].ID, "voting servers would be left"},
 		{"drain", "/ui/clients/" + nodes[0].ID + "/drain", "Planned migrations"},
 		{"services", "/ui/services", "photos"},
 		{"service", "/ui/services/photos@default", "photos"},
