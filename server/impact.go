@@ -14,11 +14,16 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
+// impactPauseFactor limits the CPU use while the state keeps changing: a prediction for all nodes is
+// reused for that many times its own duration.
+const impactPauseFactor = 3
+
 // impactCache holds the latest prediction for all nodes, because all open UI pages request it at once.
 type impactCache struct {
-	mu    sync.Mutex // guards what follows, and is held during a prediction, which limits them to one core
+	mu    sync.Mutex // guards what follows, and is held during a prediction
 	index uint64
 	at    time.Time
+	took  time.Duration
 	list  []api.NodeImpact
 }
 
@@ -35,12 +40,12 @@ func (s *Server) NodeImpacts(ctx context.Context, sn *state.Snapshot, node clust
 	c := &s.impacts
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.list == nil || c.index < sn.Index() || in.Now.Sub(c.at) >= problemsTTL {
+	if age := time.Since(c.at); c.list == nil || age >= impactPauseFactor*c.took && (c.index < sn.Index() || age >= problemsTTL) {
 		if in, err = s.impactInput(s.Snapshot()); err != nil { // the newest state also serves the requests that wait
 			return nil, err
 		}
 		c.list, err = impact.OfAllNodes(ctx, in)
-		c.index, c.at = in.Snapshot.Index(), time.Now()
+		c.index, c.at, c.took = in.Snapshot.Index(), time.Now(), time.Since(in.Now)
 	}
 	return c.list, err
 }

@@ -46,16 +46,20 @@ type predictor struct {
 	Input
 	services       []*service
 	dependencies   *dependencyGraph
-	managedVolumes []*cluster.Volume                     // the replicated and the shared ones
+	managedVolumes map[volumeName]*cluster.Volume        // the replicated and the shared ones
 	soleImages     map[cluster.ID][]*cluster.PushedImage // by the only live node that stores them
 }
 
+// volumeName identifies a replicated or shared volume, whose name is unique in its namespace.
+type volumeName struct{ namespace, name string }
+
 func newPredictor(in Input) *predictor {
-	p := &predictor{Input: in, services: runningServices(in.Snapshot), soleImages: imagesBySoleHolder(in.Snapshot)}
+	p := &predictor{Input: in, services: runningServices(in.Snapshot), soleImages: imagesBySoleHolder(in.Snapshot),
+		managedVolumes: map[volumeName]*cluster.Volume{}}
 	p.dependencies = newDependencyGraph(in, p.services)
 	for v := range in.Snapshot.Volumes(cluster.AllNamespaces) {
 		if v.Replication != nil || v.Share != nil {
-			p.managedVolumes = append(p.managedVolumes, v)
+			p.managedVolumes[volumeName{v.Namespace, v.Name}] = v
 		}
 	}
 	understood := map[state.Kind]error{} // each plan asks, and the answer reads the Raft configuration

@@ -44,6 +44,8 @@ type simulation struct {
 	next    time.Time // when the next timer expires, or zero
 	timers  replicas.Timers
 	ids     uint32
+
+	replicated map[cluster.ID]bool // the volumes that had a replica on the node
 }
 
 // simulate sets s.after.
@@ -54,7 +56,13 @@ func (s *scenario) simulate(ctx context.Context) error {
 		return ctx.Err()
 	}
 	fork := s.Snapshot.Fork()
-	m := &simulation{scenario: s, fork: fork, planner: planner.NewSimulation(fork, s.Members, s.Understood, s.Logger), now: s.Now}
+	m := &simulation{scenario: s, fork: fork, planner: planner.NewSimulation(fork, s.Members, s.Understood, s.Logger), now: s.Now,
+		replicated: map[cluster.ID]bool{}}
+	for _, v := range s.managedVolumes {
+		if v.Replication != nil && v.Replication.On(s.id) != nil {
+			m.replicated[v.ID] = true
+		}
+	}
 	if err := m.takeOut(node); err != nil {
 		return err
 	}
@@ -136,24 +144,27 @@ func (m *simulation) finishStops() error {
 }
 
 // runReplicas is one round of the leader's loop for replicated volumes, after the nodes have carried out
-// its requests of the previous round.
+// its requests of the previous round. It skips the sets that had no replica on the node.
 func (m *simulation) runReplicas() error {
-	sn := m.fork.Snapshot()
-	for v := range sn.Volumes(cluster.AllNamespaces) {
-		if v.Replication == nil || v.State == cluster.VolumeUnavailable {
-			continue
-		}
-		next := replicas.Load(sn, v)
-		m.actAsNodes(next)
-		if err := m.saveReplicated(next); err != nil {
-			return err
-		}
+	if len(m.replicated) == 0 {
+		return nil
 	}
 	round := replicas.Round{Now: m.now, NewID: m.newID, Previous: m.timers}
 	for _, set := range replicas.Sets(m.fork.Snapshot()) {
-		round.Decide(set)
-		if err := m.saveReplicated(set.Volumes...); err != nil {
-			return err
+		if !slices.ContainsFunc(set.Volumes, func(v *cluster.Volume) bool { return m.replicated[v.ID] }) {
+			continue
+		}
+		acted := false
+		for _, v := range set.Volumes {
+			acted = m.actAsNodes(v) || acted
+		}
+		if !acted { // otherwise the leader decides in the next round, on what is stored
+			round.Decide(set)
+		}
+		if c := replicas.Command(m.fork.Snapshot(), set.Volumes, m.now, m.newID); c != nil {
+			if err := m.apply(c); err != nil {
+				return err
+			}
 		}
 	}
 	m.timers = round.Timers
@@ -161,16 +172,9 @@ func (m *simulation) runReplicas() error {
 	return nil
 }
 
-func (m *simulation) saveReplicated(volumes ...*cluster.Volume) error {
-	if c := replicas.Command(m.fork.Snapshot(), volumes, m.now, m.newID); c != nil {
-		return m.apply(c)
-	}
-	return nil
-}
-
-// actAsNodes changes a replicated volume as the nodes of its replicas would. Package arbiter refuses
-// what they may not do.
-func (m *simulation) actAsNodes(v *cluster.Volume) {
+// actAsNodes changes a replicated volume as the nodes of its replicas would, and reports whether they did
+// anything. Package arbiter refuses what they may not do.
+func (m *simulation) actAsNodes(v *cluster.Volume) bool {
 	propose := func(node cluster.ID, kind arbiter.Kind) bool {
 		r := v.Replication
 		next, err := arbiter.Apply(r, arbiter.Propose(kind, r, r.On(node).ID, arbiter.Local{}), m.now.UnixNano())
@@ -185,7 +189,7 @@ func (m *simulation) actAsNodes(v *cluster.Volume) {
 		if _, peer := r.Pair(lost.ID); peer != nil && peer.Status.Connection == cluster.ConnectionConnected {
 			peer.Status.Connection, peer.Status.PeerDisk = cluster.ConnectionConnecting, ""
 			propose(peer.NodeID, arbiter.Claim) // only a primary may continue on its own
-			return
+			return true
 		}
 	}
 	switch {
@@ -202,6 +206,7 @@ func (m *simulation) actAsNodes(v *cluster.Volume) {
 			}
 		}
 	}
+	return v.Replication != r
 }
 
 // runShares is one round of the leader's loop for shared volumes.

@@ -57,8 +57,9 @@ func (s *scenario) whyStalled(a *cluster.Allocation) *explanation {
 	if len(a.Group().Volumes) == 0 {
 		return nil
 	}
-	for _, v := range s.managedVolumes {
-		if _, configured := s.Snapshot.Node(a.NodeID).HostVolume(v.Name); configured || !a.Uses(v) {
+	for _, name := range volumeNames(a) {
+		v := s.managedVolumes[volumeName{a.Namespace(), name}]
+		if _, configured := s.Snapshot.Node(a.NodeID).HostVolume(name); configured || v == nil {
 			continue
 		}
 		if why := s.whyVolumeStalls(v, a.NodeID); why != nil {
