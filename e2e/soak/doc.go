@@ -16,6 +16,12 @@
 // bin/soak has all commands with their output, the agents' logs and, after a failure, the cluster's
 // objects and the tasks' errors.
 //
+// # Predicted power cuts
+//
+// Between rounds, when the invariants hold, the test requests the impact of a random node and cuts its
+// power. While the host is off, it compares the prediction with the process table and with what the
+// other ingresses serve. -soak.cuts sets their number; see impact_test.go.
+//
 // # Extending it
 //
 //   - An operation is a row of operations, in operations_test.go. Its function runs commands with

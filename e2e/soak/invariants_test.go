@@ -71,16 +71,25 @@ func containersOf(service string) []string { return findContainers(service, fals
 func findContainers(service string, inTest bool) (identities []string) {
 	processes, _ := filepath.Glob("/proc/[0-9]*")
 	for _, process := range processes {
-		line, _ := os.ReadFile(process + "/cmdline") // it may have exited
-		if name, ok := bytes.CutPrefix(line, []byte("/workload\x00serve\x00")); ok && (service == "" || string(name) == service+"\x00") {
-			identity, _ := os.ReadFile(process + "/root/identity")
-			if env, _ := os.ReadFile(process + "/environ"); len(env) > 0 && bytes.Contains(env, []byte(testInfix)) == inTest {
-				identities = append(identities, string(identity))
-			}
+		if !isContainer(process, service, inTest) {
+			continue
+		}
+		if identity, _ := os.ReadFile(process + "/root/identity"); isContainer(process, service, inTest) { // it may have exited meanwhile
+			identities = append(identities, string(identity))
 		}
 	}
 	slices.Sort(identities)
 	return identities
+}
+
+// isContainer reports whether the process with that directory in /proc is one that findContainers lists.
+func isContainer(process, service string, inTest bool) bool {
+	line, _ := os.ReadFile(process + "/cmdline") // it may have exited
+	if name, ok := bytes.CutPrefix(line, []byte("/workload\x00serve\x00")); !ok || service != "" && string(name) != service+"\x00" {
+		return false
+	}
+	env, _ := os.ReadFile(process + "/environ")
+	return len(env) > 0 && bytes.Contains(env, []byte(testInfix)) == inTest
 }
 
 // expected returns the services that must run, by name.
@@ -203,7 +212,7 @@ func (s *soak) checkNoProblems(ctx context.Context) error {
 		return err
 	}
 	for _, p := range list.Problems {
-		expected := p.Code == api.ProblemPeriodicMissed && s.faults > 0 || p.Code == api.ProblemBackupOverdue && time.Now().Before(s.overdueFrom)
+		expected := p.Code == api.ProblemPeriodicMissed && len(s.lossy) > 0 || p.Code == api.ProblemBackupOverdue && time.Now().Before(s.overdueFrom)
 		if !expected {
 			err = errors.Join(err, fmt.Errorf("all services work, but there is the problem %s: %s", p.Code, p.Title))
 		}

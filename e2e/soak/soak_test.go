@@ -29,6 +29,7 @@ var (
 	seedFlag       = flag.Uint64("soak.seed", 1, "random seed; an odd one runs three servers, an even one a server and two clients")
 	operationsFlag = flag.Int("soak.operations", 40, "the least number of operations")
 	faultsFlag     = flag.Int("soak.faults", 4, "the number of faults")
+	cutsFlag       = flag.Int("soak.cuts", -1, "the number of predicted power cuts between rounds; negative: a third of the faults")
 	onlyFlag       = flag.String("soak.only", "", "choose only the operations and faults whose names match this regular expression")
 	skipFlag       = flag.String("soak.skip", "^$", "leave out the operations and faults whose names match this regular expression")
 	timeoutFlag    = flag.Duration("soak.timeout", 3*time.Minute, "how long a command may run, and an invariant may be violated after a round")
@@ -80,6 +81,7 @@ type soak struct {
 	mu                 sync.Mutex
 	counts             map[string]int // of operations and faults, by name
 	operations, faults int
+	cuts, inconclusive int // predicted power cuts; see cutAsPredicted
 	reported           map[string]bool
 }
 
@@ -114,7 +116,9 @@ func TestSoak(t *testing.T) {
 	for s.operations < *operationsFlag || s.faults < *faultsFlag {
 		s.runRound()
 		s.settle()
+		s.runPredictedCuts(min(progress(s.operations, *operationsFlag), progress(s.faults, *faultsFlag)))
 	}
+	s.runPredictedCuts(1)
 	stopWriter()
 	s.lastFault, s.overdueFrom = nil, time.Time{}
 	s.verify(invariant{"no problems remain", (*soak).checkNoProblems})
@@ -245,10 +249,11 @@ func (s *soak) printTotals() {
 	s.t.Log(strings.Join(counts, ", "))
 	s.t.Logf("seed %d: %d operations, %d faults and %.1f simulated days in %v, with %d records and %d batch runs", *seedFlag,
 		s.operations, s.faults, float64(s.elapsed)/float64(day), s.journal.age().Round(time.Second), s.records.total(), len(s.visitor.batchRuns()))
+	s.t.Logf("the prediction has held in %d power cuts; in %d others, batch work changed the choice of a node", s.cuts, s.inconclusive)
 	if s.t.Failed() {
 		var filters string
 		flag.Visit(func(f *flag.Flag) {
-			if f.Name == "soak.only" || f.Name == "soak.skip" {
+			if f.Name == "soak.only" || f.Name == "soak.skip" || f.Name == "soak.cuts" {
 				filters += fmt.Sprintf(" -%s='%s'", f.Name, f.Value)
 			}
 		})
