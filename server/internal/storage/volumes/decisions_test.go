@@ -44,8 +44,10 @@ func TestSpreadKeepsTheVolumesOfAJobTogether(t *testing.T) {
 	w.Spread()
 	w.AddLocal("data", replicastest.A)
 	w.Submit("db", "abc", "data", "logs")
-	for name, want := range map[string]cluster.ID{"logs": replicastest.A, "other": replicastest.B} {
-		v, _, err := planPlacement(w.Snapshot(), &cluster.Volume{Namespace: "default", Name: name}, w.NewID())
+	w.AddLocal("unused", replicastest.C)
+	for name, want := range map[string]cluster.ID{"logs": replicastest.A, "other": replicastest.B, "restored": replicastest.C} {
+		request := &cluster.Volume{Namespace: "default", Name: name, RestoreTarget: name == "restored"}
+		v, _, err := planPlacement(w.Snapshot(), request, w.NewID())
 		if w.Must(err); v.NodeID != want {
 			t.Errorf("volume %s is on node %s, want %s", name, v.NodeID, want)
 		}

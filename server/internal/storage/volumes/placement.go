@@ -109,22 +109,33 @@ func planPlacement(sn *state.Snapshot, want *cluster.Volume, id cluster.ID) (_ *
 }
 
 // companionNodes returns the nodes that have another volume which a registered job mounts together with
-// v. Spreading them would leave that job without a node. With bin packing, the result is empty.
+// v. Spreading them would leave that job without a node. Volumes are often restored before their jobs,
+// so a restored volume without a job joins the newest other one. With bin packing, the result is empty.
 func companionNodes(sn *state.Snapshot, v *cluster.Volume) []*cluster.Node {
 	if !sn.SpreadsVolumes(v.NodePool) {
 		return nil
 	}
-	companions := map[string]bool{}
+	mounted, companions := map[string]bool{}, map[string]bool{}
 	for job := range sn.Jobs(v.Namespace, "") {
 		for names := range balance.MountedTogether(job) {
 			for _, name := range names {
-				companions[name] = companions[name] || slices.Contains(names, v.Name)
+				mounted[name], companions[name] = true, companions[name] || slices.Contains(names, v.Name)
 			}
 		}
 	}
 	holders := map[cluster.ID]bool{}
+	var newestUnused *cluster.Volume
 	for other := range sn.Volumes(v.Namespace) {
-		holders[other.NodeID] = holders[other.NodeID] || companions[other.Name] && other.Share == nil
+		switch {
+		case other.Share != nil:
+		case companions[other.Name]:
+			holders[other.NodeID] = true
+		case !mounted[other.Name] && (newestUnused == nil || other.CreateIndex > newestUnused.CreateIndex):
+			newestUnused = other
+		}
+	}
+	if v.IsRestoreTarget() && !mounted[v.Name] && newestUnused != nil {
+		holders[newestUnused.NodeID] = true
 	}
 	return slices.DeleteFunc(nodesWithoutCopy(sn, v), func(n *cluster.Node) bool { return !holders[n.ID] })
 }
