@@ -187,6 +187,9 @@ func (c *fakeClient) PlanJob(ctx context.Context, job *cluster.Job, _ bool) (*ap
 
 // ColocateJobsOnPair responds like a server of release 0.3.0, unless volumes are replicated by default.
 func (c *fakeClient) ColocateJobsOnPair(_ context.Context, _ []*cluster.Job, colocation api.Colocation) (node, secondary cluster.ID, err error) {
+	if c.onColocate != nil {
+		return c.onColocate(colocation), secondary, nil
+	}
 	if c.defaultClass == cluster.ClassReplicated && colocation.ReplicatedBytes > 0 {
 		return nodeA, nodeB, nil
 	}

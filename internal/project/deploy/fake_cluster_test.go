@@ -47,9 +47,11 @@ type fakeCluster struct {
 	starts    map[string]int    // the allocations that were started, by job
 
 	defaultClass string // "" means local
-	oldServers   bool   // they have no shared volumes
-	nodeLevel    int    // the lowest feature level of a node; 0 means the newest
-	unreachable  bool   // no node reaches a share
+	// onColocate, if set, chooses the node like a current server.
+	onColocate  func(api.Colocation) cluster.ID
+	oldServers  bool // they have no shared volumes
+	nodeLevel   int  // the lowest feature level of a node; 0 means the newest
+	unreachable bool // no node reaches a share
 
 	imageVolumes []string // of all images in the registry
 	anonymous    []api.AnonymousVolume

@@ -75,3 +75,19 @@ services:
 		f.expect("shop_data: ready on b")
 	})
 }
+
+func TestServersAreToldOfTheVolumesPlannedSoFar(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.onColocate = func(c api.Colocation) cluster.ID {
+			return map[int]cluster.ID{0: nodeA, 2: nodeB}[len(c.PlannedVolumes)]
+		}
+		f.write("compose.yaml", `
+volumes: {data: {}, logs: {}, other: {}}
+services:
+  first: {image: app, volumes: ["data:/data", "logs:/logs"]}
+  second: {image: app, volumes: ["other:/data"]}
+`)
+		f.must(f.newRun().up())
+		f.expect("shop_data: ready on a", "shop_logs: ready on a", "shop_other: ready on b")
+	})
+}
