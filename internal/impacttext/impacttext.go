@@ -62,9 +62,12 @@ func WorstFirst(nodes []api.NodeImpact) []api.NodeImpact {
 // Stopped counts the services that would stay down, including those that the caller may not read.
 func Stopped(n *api.NodeImpact) int { return len(Services(n, api.OutcomeStaysDown)) + n.Hidden }
 
-// Services returns the services that have one of the outcomes.
+// Services returns the services that have one of the outcomes. Those that only depend on another come
+// last, so that a shortened list has the causes.
 func Services(n *api.NodeImpact, outcomes ...api.Outcome) []api.ServiceImpact {
-	return lists.Filter(n.Services, func(s api.ServiceImpact) bool { return slices.Contains(outcomes, s.Outcome) })
+	found := lists.Filter(n.Services, func(s api.ServiceImpact) bool { return slices.Contains(outcomes, s.Outcome) })
+	slices.SortStableFunc(found, func(a, b api.ServiceImpact) int { return lists.CompareBool(a.DependsOn != "", b.DependsOn != "") })
+	return found
 }
 
 // losses lists what would stay down. article precedes "quorum" and "ingress".
@@ -94,7 +97,7 @@ func Headline(n *api.NodeImpact) string {
 // Effect is like Headline, for a list that names the node.
 func Effect(n *api.NodeImpact) string {
 	if n.Outage {
-		return joinList(losses(n, "the "), "and") + " would stay down"
+		return "its loss would take down " + joinList(losses(n, "the "), "and")
 	}
 	return "nothing would stay down"
 }

@@ -54,3 +54,11 @@ func TestDrainBlockerIsOneFlatPhrase(t *testing.T) {
 		}
 	}
 }
+
+func TestServicesListsCausesBeforeDependents(t *testing.T) {
+	n := &api.NodeImpact{Services: []api.ServiceImpact{
+		{Name: "app", Outcome: api.OutcomeStaysDown, DependsOn: "db"}, {Name: "db", Outcome: api.OutcomeStaysDown}, {Name: "web", Outcome: api.OutcomeFailsOver}}}
+	if got := Services(n, api.OutcomeStaysDown); len(got) != 2 || got[0].Name != "db" || n.Services[0].Name != "app" {
+		t.Errorf("got %+v, want db and then app, with the input unchanged", got)
+	}
+}

@@ -199,8 +199,13 @@ func showNodeImpact(v *pageRequest) error {
 		return err
 	}
 	nodes, err := v.NodeImpacts(ctx, id, api.Query{})
-	if cluster.CodeOf(err) == cluster.CodeForbidden {
+	switch cluster.CodeOf(err) {
+	case cluster.CodeForbidden:
 		return err
+	case cluster.CodeNotFound: // either the node or the route
+		if _, _, err := v.Node(ctx, id, api.Query{Stale: true}); err != nil {
+			return err
+		}
 	}
 	return v.render("impact", pageInfo{title: "Impact of a lost node", section: "nodes"}, impactPage{Node: newNodeImpact(id, nodes, err)})
 }

@@ -35,7 +35,7 @@ func TestOverviewSumsUpImpact(t *testing.T) {
 	w := newImpactUI(t)
 	w.responses[impactRequest] = append(w.responses[impactRequest].([]api.NodeImpact), api.NodeImpact{Node: "cellar"})
 	w.wantPage("/ui/", "Losing attic (3 services) would cause an outage", `href="/ui/impact"`)
-	w.wantPage(impactURL, `id="impact"`, "Losing attic", nodeImpactURL(atticID), "3 services would stay down", "cellar", "Nothing would stay down")
+	w.wantPage(impactURL, `id="impact"`, "Losing attic", nodeImpactURL(atticID), "would take down 3 services", "cellar", "Nothing would stay down")
 	delete(w.responses, impactRequest)
 	w.wantPage("/ui/", "would stop is unknown", "<code>cluster upgrade</code>")
 	w.responses["GET "+api.AgentCluster.Path] = api.ClusterView{}
@@ -57,6 +57,12 @@ func TestNodePageShowsImpact(t *testing.T) {
 			"Stays down", "Its volume is on this node", "It depends on db", "Move it", "cluster volume move data",
 			"Fails over", "To cellar; its address a:80 becomes b:80", "cache", "All data", "Changes since the backup", "3 h ago", "!Degraded")
 	}
+}
+
+func TestImpactOfUnknownNodeIsNotFound(t *testing.T) {
+	w := newImpactUI(t)
+	w.responses[impactRequest] = cluster.Errorf(cluster.CodeNotFound, "node not found")
+	w.wantPage(nodeImpactURL(cluster.ID{8}), "Not found", "!cluster upgrade")
 }
 
 func TestDrainPreviewExplainsWhatStays(t *testing.T) {

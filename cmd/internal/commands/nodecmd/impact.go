@@ -71,6 +71,9 @@ func runImpact(c *cli.Context, client *api.Client) error {
 	default:
 		p.printOverview(impacts)
 	}
+	if may, mayErr := client.May(c.Ctx(), api.ReadVolume, cluster.AllNamespaces, ""); mayErr == nil && !may {
+		c.Out.Warn("volumes are not shown, for lack of permission: it is unknown which data would be lost")
+	}
 	if err == nil && slices.ContainsFunc(impacts, func(n api.NodeImpact) bool { return n.Outage }) {
 		return &cli.ExitStatus{Status: exitcode.Failed}
 	}
