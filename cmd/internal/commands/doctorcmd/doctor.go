@@ -212,7 +212,7 @@ func gatherClusterFacts(c *cli.Context, client *api.Client, in *doctorchecks.Inp
 
 // readPlacement returns the zero value with an error, and for fewer than two eligible nodes.
 func readPlacement(ctx context.Context, client *api.Client) (none doctorchecks.Placement, _ error) {
-	stale := api.Query{Stale: true}
+	stale, all := api.Query{Stale: true}, api.Query{Namespace: cluster.AllNamespaces, Stale: true}
 	nodes, _, err := client.Nodes(ctx, api.Query{Stale: true, Params: map[string][]string{"resources": {"true"}}})
 	nodes = slices.DeleteFunc(nodes, func(n api.NodeListStub) bool {
 		return n.Status != cluster.NodeStatusReady || n.SchedulingEligibility != cluster.NodeEligible
@@ -220,11 +220,11 @@ func readPlacement(ctx context.Context, client *api.Client) (none doctorchecks.P
 	if err != nil || len(nodes) < 2 {
 		return none, err
 	}
-	loads, _, loadsErr := client.NodeLoads(ctx, 0, stale)
+	loads, _, loadsErr := client.NodeLoads(ctx, 0, all)
 	pools, _, poolsErr := client.NodePools(ctx, stale)
 	var scheduler api.SchedulerResponse
 	_, schedulerErr := client.Get(ctx, api.SchedulerRead.Path, stale, &scheduler)
-	rebalancing, movesErr := client.Moves(ctx, nil, api.Query{Namespace: cluster.AllNamespaces, Stale: true})
+	rebalancing, movesErr := client.Moves(ctx, nil, all)
 	if err := cmp.Or(loadsErr, poolsErr, schedulerErr, movesErr); err != nil {
 		return none, err
 	}
