@@ -1,7 +1,6 @@
 package state
 
 import (
-	"slices"
 	"sync"
 	"testing"
 
@@ -79,11 +78,15 @@ func TestForksAndTheirStoreAreIndependent(t *testing.T) {
 	})
 }
 
-// The lists of a busy job and node have spare capacity, into which the store appends. Services share
-// trees. Run this with -race.
+// The lists of a busy job and node have spare capacity, into which the store appends, and services share
+// trees. Every other round forks while the store changes, for the race detector.
 func TestForksOfABusyStoreShareNoWrites(t *testing.T) {
-	s := newTestStore(t)
-	s.mustApply(&RegisterNode{Node: testNode(1)}, &RegisterJob{Job: testJob("web")})
+	live, control := newTestStore(t), newTestStore(t)
+	for _, s := range []*testStore{live, control} {
+		s.mustApply(&RegisterNode{Node: testNode(3)}, &RegisterNode{Node: testNode(1)}, &RegisterNode{Node: testNode(2)},
+			&RegisterJob{Job: testJob("web")}, &RegisterJob{Job: testJob("api")})
+		s.mustApply(&DeleteNode{ID: id(3)}) // leaves a gap in the nodes' numbers
+	}
 	report := func(sn *Snapshot, status cluster.ClientStatus) *ReportAllocs {
 		c := &ReportAllocs{}
 		for a := range sn.Allocs() {
@@ -91,32 +94,37 @@ func TestForksOfABusyStoreShareNoWrites(t *testing.T) {
 		}
 		return c
 	}
-	for i := range uint32(40) {
-		base := s.Snapshot()
-		job, forks := base.Job("default", "web"), [2]*Fork{}
-		var all sync.WaitGroup
-		for k := range forks {
-			all.Go(func() {
-				f := base.Fork()
-				f.Apply(&UpsertEvals{Evals: []cluster.Evaluation{*testEval(900_000+i, job)}})
-				f.Apply(&CommitPlan{Seed: id(i), Plan: cluster.Plan{Namespace: "default", JobID: "web", CreateIndex: job.CreateIndex, SnapshotIndex: base.Index(),
-					Places: slices.Repeat([]cluster.Placement{{NodeID: testNode(1).ID, TaskGroup: "web"}}, 1+k)}})
-				f.Apply(report(f.Snapshot(), cluster.ClientComplete))
-				forks[k] = f
-			})
+	diverge := func(base *Snapshot) *Snapshot {
+		f := base.Fork()
+		for i, name := range []string{"api", "web"} { // so that job web and node 1 get another slot than in the store
+			job := base.Job("default", name)
+			f.Apply(&CommitPlan{Seed: id(uint32(i)), Plan: cluster.Plan{Namespace: "default", JobID: name, CreateIndex: job.CreateIndex, SnapshotIndex: base.Index(),
+				Places: []cluster.Placement{{NodeID: id(uint32(2 - i)), TaskGroup: "web"}}, Evals: []cluster.Evaluation{*testEval(900_000+uint32(i), job)}}})
 		}
-		s.place("web", 1)
-		s.mustApply(report(s.Snapshot(), cluster.ClientRunning))
-		all.Wait()
+		f.Apply(report(f.Snapshot(), cluster.ClientComplete))
+		f.Apply(&RegisterNode{Node: testNode(4)})
+		return f.Snapshot()
+	}
+	for i := range 20 {
+		base, forked := live.Snapshot(), (*Snapshot)(nil)
+		var forking sync.WaitGroup
+		if i%2 == 0 {
+			forking.Go(func() { forked = diverge(base) })
+		}
+		for _, s := range []*testStore{live, control} {
+			s.place("web", 1)
+			s.mustApply(report(s.Snapshot(), cluster.ClientRunning))
+		}
+		if forking.Wait(); forked == nil {
+			forked = diverge(base)
+		}
 		checkConsistent(t, base)
-		checkConsistent(t, s.Snapshot())
-		for k, f := range forks {
-			if checkConsistent(t, f.Snapshot()); f.Snapshot().AllocCount() != base.AllocCount()+1+k {
-				t.Fatalf("fork %d has %d allocations, and its base %d", k, f.Snapshot().AllocCount(), base.AllocCount())
-			}
+		checkConsistent(t, forked)
+		if forked.AllocCount() != base.AllocCount()+2 || forked.Node(id(2)).ID != id(2) {
+			t.Fatalf("the fork has %d allocations and its base %d; its node 2 is %s", forked.AllocCount(), base.AllocCount(), forked.Node(id(2)).ID)
 		}
-		if s.Snapshot().Eval(id(900_000+i)) != nil {
-			t.Fatal("an evaluation has leaked from a fork into the store")
+		if got, want := dump(t, live.Snapshot()), dump(t, control.Snapshot()); got != want {
+			t.Fatalf("a fork has changed its store:\n%s\nwant\n%s", got, want)
 		}
 	}
 }
