@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 )
 
@@ -54,6 +55,13 @@ func (g *TaskGroup) PinnedReason() string {
 	return ""
 }
 
+// LeavesDataBehind reports whether an allocation of the group would start on another node without its
+// data: that in a host path, or in a sticky ephemeral disk that does not migrate.
+func (g *TaskGroup) LeavesDataBehind() bool {
+	return g.EphemeralDisk.Sticky && !g.EphemeralDisk.Migrate ||
+		slices.ContainsFunc(g.Tasks, func(t Task) bool { return t.hostPathWrites() != "" })
+}
+
 // hostExposure describes a container's other access to its host, or returns "" if it has none.
 func (t *Task) hostExposure() string {
 	switch {
@@ -89,6 +97,11 @@ func (t *Task) externalWrites(g *TaskGroup) string {
 			return fmt.Sprintf("writes to volume %q", m.Volume)
 		}
 	}
+	return t.hostPathWrites()
+}
+
+// hostPathWrites is externalWrites for the mounts in the driver's configuration.
+func (t *Task) hostPathWrites() string {
 	for _, text := range configStrings(t.Config["volumes"]) {
 		source, rest, _ := strings.Cut(text, ":")
 		if _, options, _ := strings.Cut(rest, ":"); !isOutsideAlloc(source) && t.Config["volume_driver"] == nil || hasReadOnlyOption(options) {

@@ -51,10 +51,13 @@ func (p *planner) handleDisconnected() {
 }
 
 // isTiedToNode reports whether the allocation's data exists only on its unreachable node, so that
-// it cannot be replaced. On a draining node it has to stop anyway.
+// it cannot be replaced. On a draining node it has to stop anyway, except during maintenance.
 func (p *planner) isTiedToNode(a *cluster.Allocation) bool {
 	i := p.node(a.NodeID)
-	return i >= 0 && !p.in.Job.IsSystem() && p.nodes[i].DrainStrategy == nil && p.waitsForNodeReason(a.Group(), a.Index, p.nodes[i].Node) != nil
+	if i < 0 || p.in.Job.IsSystem() || p.nodes[i].DrainStrategy != nil && !p.nodes[i].InMaintenance {
+		return false
+	}
+	return p.awaitsMaintenance(a) || p.waitsForNodeReason(a.Group(), a.Index, p.nodes[i].Node) != nil
 }
 
 // reachable reports whether the allocation's node exists and is alive.
@@ -119,9 +122,9 @@ func replaceableWhenUnknown(g *cluster.TaskGroup) bool {
 }
 
 // yieldsSlot reports whether the allocation is unknown and gives up its slot. It does not if it has
-// replace = false, waits to be fenced, or its node is back and about to report.
+// replace = false, waits to be fenced or for a maintenance, or its node is back and about to report.
 func (p *planner) yieldsSlot(a *cluster.Allocation) bool {
-	if !p.unknown(a) || !replaceableWhenUnknown(a.Group()) {
+	if !p.unknown(a) || !replaceableWhenUnknown(a.Group()) || p.awaitsMaintenance(a) && !p.isReplaced(a) {
 		return false
 	}
 	return !p.reachable(a) || p.isReplaced(a)

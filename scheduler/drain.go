@@ -33,16 +33,7 @@ func Drain(in Input) *cluster.Evaluation {
 	if in.Job == nil || in.Job.Stop || hasPendingEval(in) || !mayMove(in) {
 		return nil
 	}
-	eval := &cluster.Evaluation{
-		ID:             cluster.IDFrom(in.Seed, 0),
-		Namespace:      in.Job.Namespace,
-		Priority:       in.Job.Priority,
-		Type:           in.Job.Type,
-		TriggeredBy:    cluster.TriggerNodeDrain,
-		JobID:          in.Job.ID,
-		JobModifyIndex: in.Job.JobModifyIndex,
-		Status:         cluster.EvalPending,
-	}
+	eval := in.pendingEval(cluster.TriggerNodeDrain)
 	in.Eval = eval
 	plan := Schedule(in)
 	for _, a := range in.Allocs {
@@ -59,6 +50,20 @@ func Drain(in Input) *cluster.Evaluation {
 		return eval
 	}
 	return nil
+}
+
+// pendingEval returns a new evaluation of the job, without its times.
+func (in *Input) pendingEval(trigger string) *cluster.Evaluation {
+	return &cluster.Evaluation{
+		ID:             cluster.IDFrom(in.Seed, 0),
+		Namespace:      in.Job.Namespace,
+		Priority:       in.Job.Priority,
+		Type:           in.Job.Type,
+		TriggeredBy:    trigger,
+		JobID:          in.Job.ID,
+		JobModifyIndex: in.Job.JobModifyIndex,
+		Status:         cluster.EvalPending,
+	}
 }
 
 // SimulateDrain changes the input as if the node were draining and past its deadline.
@@ -202,16 +207,20 @@ func (p *planner) decideDrain(w *groupState, s *slot) bool {
 	return true
 }
 
-// drainMoves returns the allocations that may leave their draining nodes now. Unhealthy ones come
+// placeDrainMoves moves the allocations that may leave their draining nodes now. Unhealthy ones come
 // first, because they serve no traffic.
-func (p *planner) drainMoves(w *groupState) []placementRequest {
+func (p *planner) placeDrainMoves(w *groupState) {
 	slices.SortStableFunc(w.leaving, func(a, b placementRequest) int {
 		return lists.CompareBool(healthy(a.previous), healthy(b.previous))
 	})
-	if len(w.leaving) == 0 {
-		return nil
+	moves := slices.DeleteFunc(slices.Clone(w.leaving), func(a placementRequest) bool { return p.staysForMaintenance(a.previous) })
+	if len(moves) == 0 {
+		return
 	}
-	return slices.Clone(w.leaving[:min(len(w.leaving), p.migrationBudget(w))])
+	before := len(w.unplaced)
+	p.place(w, moves[:min(len(moves), p.migrationBudget(w))])
+	waiting := slices.DeleteFunc(w.unplaced[before:], func(a placementRequest) bool { return p.drainingNode(a.previous).InMaintenance })
+	w.unplaced = w.unplaced[:before+len(waiting)]
 }
 
 // migrationBudget returns how many more of the group's allocations may be unavailable for a

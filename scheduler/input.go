@@ -34,6 +34,9 @@ type Input struct {
 	Config  cluster.SchedulerConfig // the effective configuration for the job's node pool
 	Volumes []*cluster.Volume       // the dynamic host volumes of the job's namespace
 	Claims  []*cluster.VolumeClaim  // the job's volume claims
+	// Displaced has, by group, the indexes that were on Eval.NodeID when its maintenance started. Only a
+	// rebalance uses it.
+	Displaced map[string][]int32
 
 	// VolumeCounts is set in a dry run that chooses the node for the job's new volumes. The spread
 	// algorithm then also prefers nodes with few volumes.
@@ -86,6 +89,9 @@ type Node struct {
 	Emptied bool
 	// LowOnMemory is set while the node reports that its memory is used up, whatever is reserved.
 	LowOnMemory bool
+	// InMaintenance is set if its drain is part of a maintenance, and Awaited until the time stated for
+	// that has passed; see maintenance.go.
+	InMaintenance, Awaited bool
 	// Silent is the time since the node last renewed its lease, on the leader's own timer. It is at
 	// most the time since the election.
 	Silent time.Duration

@@ -22,6 +22,8 @@ import (
 //
 // Allocations with data on their node stay. So does a group with an active deployment, or in which
 // a moved allocation became unhealthy.
+//
+// An evaluation with a NodeID only returns allocations to that node; see maintenance.go.
 
 const (
 	// rebalanceInterval is the time between checks of whether the moved allocations are healthy.
@@ -111,7 +113,11 @@ func (p *planner) startRebalanceMoves(w *groupState) {
 	if p.rebalanceSkipReason(w) != "" || len(w.unplaced) > 0 {
 		return
 	}
-	p.place(w, p.rebalanceMoves(w, p.migrationBudget(w)))
+	if p.in.Eval.NodeID.IsZero() {
+		p.place(w, p.rebalanceMoves(w, p.migrationBudget(w)))
+	} else {
+		p.placeReturns(w)
+	}
 	w.unplaced = nil // an allocation that cannot move stays, and does not wait for capacity
 }
 
@@ -140,7 +146,7 @@ func (p *planner) continueRebalance() {
 		return
 	}
 	next := p.newEval(cluster.TriggerRebalance, cluster.EvalPending)
-	next.NodeModifyIndex = p.in.Eval.NodeModifyIndex
+	next.NodeID, next.NodeModifyIndex = p.in.Eval.NodeID, p.in.Eval.NodeModifyIndex
 	next.WaitUntil, next.StatusDescription = p.in.Now.Add(rebalanceInterval).UnixNano(), "rebalancing continues once the moved allocations are healthy"
 	p.plan.Evals = append(p.plan.Evals, next)
 }

@@ -134,7 +134,7 @@ func (p *planner) planGroup(w *groupState) {
 	p.place(w, w.requests)
 	p.place(w, p.nextRetries(w, p.plan.Places[before:]))
 	p.place(w, p.nextSteps(w, p.plan.Places[before:]))
-	p.place(w, p.drainMoves(w))
+	p.placeDrainMoves(w)
 	p.startRebalanceMoves(w)
 }
 

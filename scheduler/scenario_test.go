@@ -44,6 +44,8 @@ import (
 //	others-exit             the stopping allocations of other jobs exit
 //	moves                   list what a rebalance would move
 //	rebalance               start a rebalance; "plan due" continues it
+//	maintain NODE [expired] its maintenance starts, or its stated time passes
+//	return NODE             its maintenance ends, and what was displaced returns if it can
 //	new-leader              restart the leader's timers for silent nodes
 //	watch                   watch the deployment, and schedule its evaluation
 //	promote GROUP…, pause, resume
@@ -171,6 +173,10 @@ func (c *clusterSim) command(t *testing.T, text string) string {
 		}
 		plan := c.plan(eval)
 		return c.describe(&plan)
+	case "maintain":
+		c.maintain(words[0], len(words) == 1)
+	case "return":
+		return c.endMaintenance(words[0])
 	case "new-leader":
 		for id := range c.lastHeard {
 			c.lastHeard[id] = c.now

@@ -16,6 +16,9 @@ import (
 // clusterSim is an in-memory cluster with one job. It applies plans as the state store does, and
 // simulates agent reports.
 type clusterSim struct {
+	maintenance map[cluster.ID]bool // whether the node is still awaited
+	displaced   map[string][]int32
+
 	writers []Writer // of other jobs; see sharedVolume
 
 	now         time.Time
@@ -346,6 +349,7 @@ func (c *clusterSim) input(eval *cluster.Evaluation) Input {
 	in := Input{Now: c.now, Seed: c.id('s'), Eval: eval, Job: c.job, Deployment: c.deployment(), SnapshotIndex: c.index, Standby: true, Roles: !c.older}
 	in.Allocs, in.Returning = slices.Clone(c.allocs), RollbackVersion(c.versions(), c.deployments)
 	in.Volumes, in.Claims, in.ScalingEvents = c.volumes, c.claims, c.scalings
+	in.Displaced = c.displaced
 	in.SharedWriters = func(*cluster.Volume) []Writer { return c.writers }
 	in.VolumeHolder = func(node cluster.ID, volume string, _ bool) string { return c.holders[volume+node.String()] }
 	for _, e := range c.evals {
@@ -365,6 +369,7 @@ func (c *clusterSim) input(eval *cluster.Evaluation) Input {
 			}
 		}
 		node.Emptied = n.DrainStrategy != nil && !busy
+		node.Awaited, node.InMaintenance = c.maintenance[n.ID]
 		if at, ok := c.lastHeard[n.ID]; ok {
 			node.Silent = c.now.Sub(at)
 		}
