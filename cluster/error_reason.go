@@ -19,6 +19,8 @@ const (
 	ErrorUnlimitedMemory  ErrorReason = "unlimited_memory"   // a quota requires a memory limit that a task lacks
 	ErrorUnknownRoute     ErrorReason = "unknown_route"      // the agent's version lacks the route
 	ErrorBackupInProgress ErrorReason = "backup_in_progress" // the volume is being backed up
+
+	ErrorConfirmationRequired ErrorReason = "confirmation_required" // the request has a risk, and must be forced
 )
 
 // HeaderErrorReason is the response header that carries an [ErrorReason].

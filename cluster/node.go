@@ -84,6 +84,9 @@ const AttributeChecks = "cluster.checks"
 // with the remedy.
 const AttributeFirewallWarning = "unique.network.firewall_warning"
 
+// AttributeRebootRequired is "true" while the host's package manager asks for a reboot.
+const AttributeRebootRequired = "unique.os.reboot_required"
+
 // AttributeLifecycle marks nodes that support lifecycle blocks and leader tasks.
 const AttributeLifecycle = "cluster.lifecycle"
 

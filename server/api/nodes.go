@@ -48,6 +48,7 @@ type NodeListStub struct {
 	Impediment            string
 	MissingCgroups        []string `json:",omitempty"` // see cluster.AttributeMissingCgroups
 	FirewallWarning       string   `json:",omitempty"` // see cluster.AttributeFirewallWarning
+	RebootRequired        bool     `json:",omitempty"` // see cluster.AttributeRebootRequired
 	Drivers               map[string]cluster.DriverState
 	HostVolumes           map[string]struct{}           `json:"-"` // always nil; kept for source compatibility
 	Volumes               map[string]cluster.HostVolume `json:"HostVolumes"`

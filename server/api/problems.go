@@ -23,6 +23,8 @@ const (
 	ProblemQuorumAtRisk        ProblemCode = "quorum-at-risk"
 	ProblemRaftDataLost        ProblemCode = "raft-data-lost"
 	ProblemNodeDown            ProblemCode = "node-down"
+	ProblemMaintenanceOverdue  ProblemCode = "maintenance-overdue"
+	ProblemRebootFailed        ProblemCode = "reboot-failed"
 	ProblemDiskFilling         ProblemCode = "disk-filling"
 	ProblemDiskUnwritable      ProblemCode = "disk-unwritable"
 	ProblemNetworkBlocked      ProblemCode = "network-blocked"
@@ -94,6 +96,8 @@ type Problem struct {
 	// CausedBy is the ID of the problem that explains this one, such as its node being down. That
 	// problem has no CausedBy itself.
 	CausedBy string `json:",omitempty"`
+	// SilencedUntil is set while a node's maintenance explains the problem. No notification is sent before.
+	SilencedUntil time.Time `json:",omitzero"`
 
 	// Object is the name of the job, volume, project, node, certificate or channel; "" for the whole cluster.
 	Object    string

@@ -9,7 +9,8 @@ func Routes() []Route {
 	return slices.Concat(unsupportedRoutes(), joinRoutes(), operatorRoutes(), schedulerRoutes(), networkRoutes(), upgradeRoutes(), jobChangeRoutes(), scalingRoutes(), jobRoutes(), dispatchRoutes(),
 		allocRoutes(), nodeRoutes(), drainRoutes(), evalRoutes(), deployRoutes(), serviceRoutes(), namespaceRoutes(), nodePoolRoutes(), agentRoutes(), jwksRoutes(), auditRoutes(), aclRoutes(), loginRoutes(),
 		enforcementRoutes(), variableRoutes(), volumeRoutes(), actionRoutes(), backupRoutes(), nodeVolumeRoutes(), serviceRuleRoutes(), certificateRoutes(), ingressHostRoutes(), scaleToZeroRoutes(), declaredServiceRoutes(), eventRoutes(), monitorRoutes(), imageRoutes(),
-		problemRoutes(), unusedRoutes(), projectRoutes(), autopilotRoutes(), gossipRoutes(), debugRoutes(), backupRiskRoutes(), nodeImpactRoutes())
+		problemRoutes(), unusedRoutes(), projectRoutes(), autopilotRoutes(), gossipRoutes(), debugRoutes(), backupRiskRoutes(), nodeImpactRoutes(),
+		maintenanceRoutes())
 }
 
 // unsupportedRoutes returns the Nomad routes that this version does not implement.

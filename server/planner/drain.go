@@ -138,9 +138,7 @@ func hasOnlySystemAllocs(snapshot *state.Snapshot, node *cluster.Node) bool {
 func (p *Planner) createDrainEvals(ctx context.Context, snapshot *state.Snapshot, jobs map[cluster.JobKey]bool, now time.Time) error {
 	command := &state.UpsertEvals{At: now.UnixNano()}
 	for key := range jobs {
-		in := p.schedulerInput(snapshot, &cluster.Evaluation{Namespace: key.Namespace, JobID: key.ID})
-		in.Eval = nil
-		if eval := scheduler.Drain(in); eval != nil {
+		if eval := p.drainEval(snapshot, key); eval != nil {
 			eval.CreateTime, eval.ModifyTime = command.At, command.At
 			command.Evals = append(command.Evals, *eval)
 		}
@@ -153,6 +151,13 @@ func (p *Planner) createDrainEvals(ctx context.Context, snapshot *state.Snapshot
 	})
 	_, err := p.config.Apply(ctx, command)
 	return err
+}
+
+// drainEval returns the result of scheduler.Drain for the job.
+func (p *Planner) drainEval(snapshot *state.Snapshot, job cluster.JobKey) *cluster.Evaluation {
+	in := p.schedulerInput(snapshot, &cluster.Evaluation{Namespace: job.Namespace, JobID: job.ID})
+	in.Eval = nil
+	return scheduler.Drain(in)
 }
 
 // endDrain marks the node's drain as complete. The node stays ineligible.

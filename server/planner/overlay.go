@@ -50,6 +50,7 @@ func (o *planOverlay) nodes(snapshot *state.Snapshot, job cluster.JobKey) []sche
 	for node, used := range snapshot.Usages() {
 		nodes = append(nodes, scheduler.Node{Node: node, Used: used.Capacity, Ports: used.Ports, Elsewhere: used.Elsewhere, Units: used.Units, Emptied: hasOnlySystemAllocs(snapshot, node)})
 	}
+	markMaintenance(snapshot, nodes)
 	for old, next := range standbyPairs(snapshot, job) {
 		if at, found := findNode(nodes, old.NodeID); found {
 			nodes[at].Used = nodes[at].Used.Minus(next.Shared(old))

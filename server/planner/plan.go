@@ -216,6 +216,7 @@ func (p *Planner) inputWithNodes(snapshot *state.Snapshot, eval *cluster.Evaluat
 		Allocs:        slices.Collect(snapshot.AllocsByJob(eval.Namespace, eval.JobID)),
 		Deployment:    snapshot.LatestDeployment(eval.Namespace, eval.JobID),
 		Nodes:         nodes,
+		Displaced:     displacedBy(snapshot, eval),
 		SnapshotIndex: snapshot.Index(),
 		ScalingEvents: snapshot.ScalingEvents(eval.Namespace, eval.JobID),
 		Standby:       p.config.Understood(state.KindNumberAllocs) == nil, // released together with standby

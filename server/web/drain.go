@@ -8,6 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/maintenance"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -68,6 +69,9 @@ func (h *apiHandler) drainNode(r *request) (writeResult, error) {
 	}
 	node, snapshot, err := h.requestedNode(r)
 	if err != nil {
+		return writeResult{}, err
+	}
+	if err := maintenance.CheckSchedulingChange(snapshot, node.ID); err != nil {
 		return writeResult{}, err
 	}
 	now := time.Now()

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/maintenance"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -80,6 +81,7 @@ func nodeStub(n *cluster.Node, resources, os bool) api.NodeListStub {
 		SchedulingEligibility: n.SchedulingEligibility, Status: n.Status, StatusDescription: n.StatusDescription, Impediment: n.Impediment,
 		Drain: n.DrainStrategy != nil, LastDrain: n.LastDrain, Drivers: n.Drivers, Volumes: n.HostVolumes(), CreateIndex: n.CreateIndex, ModifyIndex: n.ModifyIndex,
 		MissingCgroups: n.MissingCgroups(), FirewallWarning: n.Attributes[cluster.AttributeFirewallWarning],
+		RebootRequired: n.Attributes[cluster.AttributeRebootRequired] != "",
 	}
 	if resources {
 		stub.NodeResources, stub.ReservedResources = &api.ViewOf(n).NodeResources, &n.ReservedResources
@@ -149,6 +151,9 @@ func (h *apiHandler) setEligibility(r *request) (writeResult, error) {
 	node := snapshot.Node(id)
 	if node == nil {
 		return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "node not found")
+	}
+	if err := maintenance.CheckSchedulingChange(snapshot, id); err != nil {
+		return writeResult{}, err
 	}
 	now := time.Now()
 	command := &state.NodeEligibility{At: now.UnixNano(), RequestID: r.requestID(), ID: id, Eligibility: req.Eligibility,

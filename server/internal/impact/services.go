@@ -42,7 +42,7 @@ func runningServices(sn *state.Snapshot) (all []*service) {
 				continue
 			}
 			if byGroup[a.TaskGroup] == nil {
-				byGroup[a.TaskGroup] = &service{job: job, group: a.TaskGroup, name: serviceName(job, a.TaskGroup)}
+				byGroup[a.TaskGroup] = &service{job: job, group: a.TaskGroup, name: ServiceName(job, a.TaskGroup)}
 				all = append(all, byGroup[a.TaskGroup])
 			}
 			byGroup[a.TaskGroup].running = append(byGroup[a.TaskGroup].running, a)
@@ -54,8 +54,8 @@ func runningServices(sn *state.Snapshot) (all []*service) {
 	return all
 }
 
-// serviceName returns PROJECT/SERVICE or the job's ID, and adds the group if the job has several.
-func serviceName(job *cluster.Job, group string) string {
+// ServiceName returns PROJECT/SERVICE or the job's ID, and adds the group if the job has several.
+func ServiceName(job *cluster.Job, group string) string {
 	name := job.ID
 	if owner := job.Meta[cluster.MetaComposeProject]; owner != "" && job.Meta[cluster.MetaKubeObject] == "" {
 		name = owner + "/" + project.ServiceName(owner, job.ID)

@@ -17,6 +17,8 @@ const (
 	MemberPrefix    = "member/"        // + node ID
 	Removed         = "removed"        // []cluster.ID, ascending: members that were removed
 	GossipKeyring   = "gossip-keyring" // cluster.Keyring
+
+	MaintenancePrefix = "maintenance/" // see package maintenance
 )
 
 // Access control.
@@ -102,6 +104,8 @@ var keptOnRestore = map[string]bool{
 	MemberPrefix:    true,
 	Removed:         true,
 	GossipKeyring:   true,
+
+	MaintenancePrefix: true, // a restore must not resume an old reboot
 
 	ACLEnforcement:       false,
 	ACLPolicyPrefix:      false,

@@ -42,6 +42,10 @@ type changes struct {
 // step compares the current problems with the announced ones. If the caller cannot store the result,
 // a later step repeats it.
 func (t *tracker) step(open map[string]api.Problem, current []api.Problem, now time.Time) changes {
+	current = slices.DeleteFunc(slices.Clone(current), func(p api.Problem) bool {
+		_, announced := open[p.ID] // then it must not seem to have ended
+		return !p.SilencedUntil.IsZero() && !announced
+	})
 	present := t.observe(open, current, now)
 	c := changes{open: map[string]api.Problem{}, endedAt: map[string]time.Time{}}
 	maps.Copy(c.open, open)
@@ -140,7 +144,7 @@ func (t *tracker) waited(open map[string]api.Problem, p api.Problem, now time.Ti
 	covered := p.CausedBy != "" && !(causeKnown && hasOwnRemedy(p))
 	s := t.seen[p.ID]
 	switch {
-	case old.Severity == api.SeverityCritical, !known && (covered || len(open) >= maxOpenProblems):
+	case old.Severity == api.SeverityCritical, !p.SilencedUntil.IsZero(), !known && (covered || len(open) >= maxOpenProblems):
 		return -1
 	case !known && !t.criticalOnly:
 		return now.Sub(s.first)

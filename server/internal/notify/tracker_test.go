@@ -12,13 +12,17 @@ import (
 
 var startTime = time.Date(2030, 1, 10, 12, 0, 0, 0, time.UTC)
 
-// parseProblems reads words like "node", "job<node" (caused by node) and "disk!" (critical).
+// parseProblems reads words like "node", "job<node" (caused by node), "disk!" (critical) and "~node" (silenced).
 func parseProblems(text string) (all []api.Problem) {
 	for word := range strings.FieldsSeq(text) {
+		word, silenced := strings.CutPrefix(word, "~")
 		id, cause, _ := strings.Cut(word, "<")
 		p := api.Problem{ID: strings.TrimSuffix(id, "!"), CausedBy: cause, Severity: api.SeverityWarning, Remedy: "Fix it"}
 		if p.Title = p.ID; p.ID != id {
 			p.Severity = api.SeverityCritical
+		}
+		if silenced {
+			p.SilencedUntil = startTime
 		}
 		if p.ID == "volume" {
 			p.Code, p.Command = api.ProblemVolumeUnavailable, "restore"
@@ -38,6 +42,8 @@ func TestTracker(t *testing.T) {
 	}{
 		"starts and ends":            {timeline: map[int]string{0: "a", 100: ""}, want: []string{"60 start a", "155 end a"}},
 		"too short":                  {timeline: map[int]string{0: "a", 55: "", 200: "a", 255: ""}},
+		"silenced":                   {timeline: map[int]string{0: "~n! ~x<n b", 200: "n! x<n b"}, want: []string{"60 start b", "260 start n x"}},
+		"silenced after its start":   {timeline: map[int]string{0: "a", 100: "~a!", 300: ""}, want: []string{"60 start a", "355 end a"}},
 		"flaps":                      {timeline: map[int]string{0: "a", 30: "", 50: "a", 100: "", 140: "a", 150: ""}, want: []string{"60 start a", "205 end a"}},
 		"returns":                    {timeline: map[int]string{0: "a", 100: "", 160: "a"}, want: []string{"60 start a", "155 end a", "220 start a"}},
 		"start and end together":     {timeline: map[int]string{0: "a", 20: "a b", 50: "a b c", 200: "b c", 220: "c"}, want: []string{"60 start a b", "110 start c", "255 end a b"}},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/maintenance"
 )
 
 func hasLeft(m cluster.Member) bool { return m.Left || m.State == cluster.MemberLeft }
@@ -71,10 +72,19 @@ func (f *finder) addDownNode(id cluster.ID, since time.Time, critical bool) {
 			advice = "Another node with that name is running. If that has replaced it, "
 		}
 	}
-	f.add(id.String(), api.Problem{Code: api.ProblemNodeDown, Severity: severity(critical), Object: name, NodeID: id, Since: since,
+	p := api.Problem{Code: api.ProblemNodeDown, Severity: severity(critical), Object: name, NodeID: id, Since: since,
 		Title:  "Node " + name + " is down",
 		Detail: "its host is off, its network is disconnected, or its agent has stopped",
-		Remedy: advice + f.restoreFirst(id) + "remove it with `cluster operator member remove " + id.Short() + "`"})
+		Remedy: advice + f.restoreFirst(id) + "remove it with `cluster operator member remove " + id.Short() + "`"}
+	switch m := maintenance.Of(f.Snapshot, id); {
+	case m == nil:
+	case m.Expired:
+		p.Severity, p.Detail = api.SeverityCritical, "it has not returned from its maintenance"
+	default:
+		p.Severity, p.Title, p.Detail = api.SeverityWarning, p.Title+" for maintenance", "it is expected back by "+formatTime(m.Until)
+		p.Remedy, p.Command = "Wait for it, or extend that time", "cluster node maintain -timeout 1h "+cluster.ShellWord(name)
+	}
+	f.add(id.String(), p)
 }
 
 // addressAdvice returns a sentence about changed addresses if this server sees no other node, and

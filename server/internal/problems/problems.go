@@ -46,6 +46,7 @@ func Find(in Input) []api.Problem {
 	f := &finder{Input: in, nodes: slices.Collect(in.Snapshot.Nodes()), down: map[cluster.ID]time.Time{}}
 	f.findDownNodes() // first, because other problems refer to these
 	f.findQuorumRisk()
+	f.findMaintenanceProblems()
 	f.findHostFaults()
 	f.findFailedHostChecks()
 	f.findReplicaProblems()
@@ -61,7 +62,7 @@ func Find(in Input) []api.Problem {
 	f.findRefusedRoutes()
 	f.findCertificateProblems()
 	f.findFailingChannels()
-	return sortByCause(f.found)
+	return f.silence(sortByCause(f.found))
 }
 
 // add adds a problem. Its ID is its code and key, unless it has one.

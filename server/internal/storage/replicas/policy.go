@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/arbiter"
+	"github.com/cluster/cluster/server/internal/maintenance"
 )
 
 const (
@@ -296,6 +297,18 @@ func (p *Round) evacuation(s *Set, v *cluster.Volume) (to cluster.ID, why string
 	return secondary.NodeID, why
 }
 
+// SwitchingFrom returns a volume whose primary is leaving the node, or is about to; or nil.
+func (s *Set) SwitchingFrom(node cluster.ID, now time.Time) *cluster.Volume {
+	for _, v := range s.Volumes {
+		if r := v.Replication; r.Primary == node {
+			if _, why := (&Round{Now: now}).evacuation(s, v); why != "" || !r.Target.IsZero() {
+				return v
+			}
+		}
+	}
+	return nil
+}
+
 // runsBatch reports whether a batch job uses a volume. A drain lets it finish.
 func (s *Set) runsBatch() bool {
 	return slices.ContainsFunc(s.Volumes, func(v *cluster.Volume) bool {
@@ -344,7 +357,8 @@ func (p *Round) rebuild(s *Set) string {
 	for _, v := range s.Volumes {
 		r := v.Replication
 		if secondary := r.Secondary(); SecondaryLost(r) && !SplitBrain(r) && r.On(r.Primary).CanTakeOver() &&
-			(secondary == nil || s.sn.Node(secondary.NodeID) == nil || p.lasted(secondary.ID, "lost", RebuildDelay(v))) {
+			(secondary == nil || s.sn.Node(secondary.NodeID) == nil ||
+				p.lasted(secondary.ID, "lost", RebuildDelay(v)) && !maintenance.IsAwaited(s.sn, secondary.NodeID)) {
 			lost = append(lost, v)
 		}
 	}

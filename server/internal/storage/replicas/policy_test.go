@@ -8,6 +8,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/arbiter"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/maintenance"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/storage/replicas"
 	"github.com/cluster/cluster/server/internal/storage/replicas/replicastest"
@@ -214,6 +216,18 @@ func TestPolicy(t *testing.T) {
 			l.after(time.Second, "data ab rebuild c")
 			l.Down(c)
 			l.after(0, "data ab")
+		},
+		"rebuild waits for maintenance": func(l *leader) {
+			maintain := func(expired bool) {
+				swaps, _ := maintenance.Swap(l.Snapshot(), &api.MaintenanceStatus{Nodes: []api.Maintenance{{NodeID: b, Expired: expired}}})
+				l.Commit(&state.SwapMeta{Swaps: swaps})
+			}
+			maintain(false)
+			l.Down(b)
+			l.Exclude("data")
+			l.after(long, "data ab")
+			maintain(true)
+			l.after(0, "data ab rebuild c")
 		},
 		"lost replica returns before the primary begins the rebuild": func(l *leader) {
 			l.Exclude("data")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/maintenance"
 	"github.com/cluster/cluster/server/internal/storage/replicas"
 	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
@@ -46,7 +47,7 @@ func (m *Manager) RunReplicas(ctx context.Context) error {
 			return err
 		}
 		if len(sets) > 0 {
-			keys = append(keys, state.TableKey(state.Nodes), state.TableKey(state.Jobs), state.TableKey(state.Allocs))
+			keys = append(keys, state.TableKey(state.Nodes), state.TableKey(state.Jobs), state.TableKey(state.Allocs), maintenance.Changed())
 			planner.Pause(ctx, pause)
 		}
 		planner.Await(ctx, m.core.Store(), sn.Index(), next, nil, keys...)
