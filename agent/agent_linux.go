@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -31,6 +33,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/faults"
 	"github.com/cluster/cluster/agent/internal/faultwatch"
 	"github.com/cluster/cluster/agent/internal/hostfacts"
+	"github.com/cluster/cluster/agent/internal/hostreboot"
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/memconn"
@@ -52,6 +55,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/files/bootid"
 	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/link"
@@ -122,6 +126,7 @@ type agent struct {
 	localListener *memconn.Listener // serves the API to the components of this process
 	status        status.Reporter
 	upgrader      *upgrade.Upgrader
+	rebooter      *hostreboot.Rebooter
 	doctor        *netdoctor.Doctor
 	facts         *hostfacts.Collector
 	faults        faults.Monitor
@@ -195,6 +200,7 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 			return a.server.Snapshot().Format(a.server.StoresTypedFields())
 		},
 	})
+	a.rebooter = hostreboot.New(cmp.Or(os.Getenv(envBootID), bootid.Current()), opts.supervisorPID, opts.logger)
 	openPort := func() error { return a.openRPC(&opts.cfg, hasTemplates) }
 	claim := func() error { return a.claimID(ctx) }
 	for _, open := range []func() error{a.openIdentity, openPort, claim, a.openGossip, a.openServer, a.openJoinPort, a.openClient, a.openDNS} {

@@ -24,6 +24,7 @@ import (
 func (a *agent) nodeHandler() http.Handler {
 	mux := http.NewServeMux()
 	a.upgrader.Register(mux)
+	a.rebooter.Register(mux)
 	a.doctor.Register(mux)
 	a.facts.Register(mux)
 	if a.images != nil {

@@ -37,6 +37,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/diskio"
+	"github.com/cluster/cluster/internal/hosthealth"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
@@ -483,6 +484,7 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 		})
 	}
 	n.fingerprintStorage(ctx)
+	n.fingerprintReboot()
 	all := make(chan struct{})
 	drivers.Go(func() { firstRound.Wait(); close(all) })
 	timer := time.NewTimer(grace)
@@ -498,14 +500,26 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 			return fingerprint.WithAddress(self, n.config.fingerprintConfig())
 		})
 		if n.config.FirewallWarning != nil {
-			warning := n.config.FirewallWarning()
-			n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return fingerprint.WithFirewallWarning(self, warning) })
+			n.setAttribute(cluster.AttributeFirewallWarning, n.config.FirewallWarning())
 		}
+		n.fingerprintReboot()
 		n.fingerprintStorage(ctx)
 		found := fingerprint.FindDevices("/")
 		n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return fingerprint.WithDevices(self, found) })
 	}
 	drivers.Wait()
+}
+
+func (n *Node) setAttribute(key, value string) {
+	n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return fingerprint.WithAttribute(self, key, value) })
+}
+
+func (n *Node) fingerprintReboot() {
+	required := ""
+	if hosthealth.RebootRequired(os.DirFS("/")) {
+		required = "true"
+	}
+	n.setAttribute(cluster.AttributeRebootRequired, required)
 }
 
 // updateSelf edits the node's registration, and wakes heartbeatLoop if it changed.
