@@ -128,7 +128,7 @@ func (f *Cluster) ServeHTTP(reply http.ResponseWriter, r *http.Request) {
 	resp, err := handle(arg, q, body)
 	reply.Header().Set(api.HeaderIndex, strconv.FormatUint(f.Index, 10))
 	if err != nil {
-		reply.Header().Set(cluster.HeaderError, string(cluster.CodeOf(err)))
+		cluster.SetErrorHeaders(reply.Header(), err)
 		http.Error(reply, err.Error(), cluster.CodeOf(err).Status())
 		return
 	}

@@ -12,6 +12,8 @@ func Command(app *cli.App, add, repair *cli.Command) *cli.Command {
 		nodeConfig(app),
 		nodeImpact(app),
 		nodeDrain(app, "drain"),
+		nodeMaintain(app),
+		nodeReboot(app),
 		nodeEligibility(app),
 		nodePool(app),
 		nodeAllow(app),

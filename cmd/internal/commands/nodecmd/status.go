@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/impacttext"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -85,8 +86,24 @@ func listNodes(c *cli.Context, client *api.Client) error {
 			footnotes = append(footnotes, fmt.Sprintf("Node %s (%s) accepts no new allocations: %s", n.Name, termfmt.ID(n.ID, verbose), n.Impediment))
 		}
 	}
+	if names := requiringReboot(list); len(names) > 0 {
+		footnotes = append(footnotes, "A reboot is required on "+impacttext.Names(names, maxImpactRows)+": run `cluster node reboot -all -if-required`")
+	}
+	for _, m := range display.ReadMaintenance(c.Ctx(), client).Nodes {
+		footnotes = append(footnotes, "Node "+m.Node+" is in maintenance: "+display.FormatMaintenance(c.Out, &m))
+	}
 	c.Out.Footnotes(footnotes)
 	return nil
+}
+
+func requiringReboot(list []api.NodeListStub) (names []string) {
+	for _, n := range list {
+		if n.RebootRequired && n.Status == cluster.NodeStatusReady {
+			names = append(names, n.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // maxStoppedShown limits the stopped allocations in the status of a node.
@@ -109,7 +126,7 @@ func Show(c *cli.Context, client *api.Client, id cluster.ID) error {
 	if err != nil {
 		return err
 	}
-	printNode(c.Out, n, allocs, c.Bool("verbose"))
+	printNode(c.Out, n, display.ReadMaintenance(c.Ctx(), client).Of(id), allocs, c.Bool("verbose"))
 	if stopped := slices.DeleteFunc(allocs, (*cluster.Allocation).Occupies); len(stopped) == maxStoppedShown && q.Params != nil {
 		c.Out.Line("Only the newest %d stopped allocations are listed: use -verbose to see all", maxStoppedShown)
 	}
@@ -147,11 +164,18 @@ func heldUnits(allocs []*cluster.Allocation) (units cluster.Units) {
 	return units
 }
 
-func printNode(o *cli.Output, n *cluster.Node, allocs []*cluster.Allocation, verbose bool) {
+// printNode prints a node. m is nil unless it is in maintenance.
+func printNode(o *cli.Output, n *cluster.Node, m *api.Maintenance, allocs []*cluster.Allocation, verbose bool) {
 	header := []cli.Pair{
 		{Key: "ID", Value: termfmt.ID(n.ID, verbose)}, {Key: "Name", Value: n.Name}, {Key: "Node Pool", Value: n.NodePool}, {Key: "Class", Value: n.NodeClass}, {Key: "DC", Value: n.Datacenter},
 		{Key: "Address", Value: n.Address()}, {Key: "Drain", Value: strconv.FormatBool(n.DrainStrategy != nil)}, {Key: "Eligibility", Value: n.SchedulingEligibility}, {Key: "Status", Value: n.Status},
 		{Key: "Drivers", Value: strings.Join(usableDrivers(n), ",")},
+	}
+	if m != nil {
+		header = append(header, cli.Pair{Key: "Maintenance", Value: display.FormatMaintenance(o, m)})
+	}
+	if n.Attributes[cluster.AttributeRebootRequired] != "" {
+		header = append(header, cli.Pair{Key: "Reboot Required", Value: "true"})
 	}
 	if n.Impediment != "" {
 		header = append(header, cli.Pair{Key: "Unschedulable", Value: n.Impediment})

@@ -50,9 +50,16 @@ func printNodeSummary(c *cli.Context, client *api.Client, nodes []api.NodeListSt
 	c.Out.Heading("Nodes")
 	c.Out.Line("%s", countNodes(nodes))
 	c.Out.Line("%s", termfmt.OneLine(impact()))
+	maintenance := display.ReadMaintenance(c.Ctx(), client)
+	if r := maintenance.Reboot; r != nil && r.Status == api.RebootRunning {
+		c.Out.Line("A rolling reboot is in progress: follow it with `cluster node reboot -monitor`")
+	}
+	for _, m := range maintenance.Nodes {
+		c.Out.Line("Node %s is in maintenance: %s", termfmt.OneLine(m.Node), display.FormatMaintenance(c.Out, &m))
+	}
 	notes := 0
 	for _, n := range nodes {
-		if n.Status != cluster.NodeStatusReady || !n.Drain {
+		if n.Status != cluster.NodeStatusReady || !n.Drain || maintenance.Of(n.ID) != nil {
 			continue
 		}
 		if notes++; notes > maxNodeNotes {

@@ -80,6 +80,9 @@ func printProblems(c *cli.Context, list *api.ProblemList, limit int) {
 		if !p.Since.IsZero() {
 			facts += ", started " + c.Out.Since(p.Since)
 		}
+		if !p.SilencedUntil.IsZero() {
+			facts += ", silenced by maintenance"
+		}
 		c.Out.Line("%s%s: %s %s", indent, c.Out.Paint(color, termfmt.Capitalize(string(p.Severity))), termfmt.OneLine(p.Title), c.Out.Faint("["+facts+"]"))
 		if p.Detail != "" {
 			c.Out.Line("%s  Cause: %s", indent, termfmt.OneLine(p.Detail))
