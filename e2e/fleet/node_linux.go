@@ -75,7 +75,7 @@ func (n *Node) Log() string { return filepath.Join(n.Dir, "log") }
 
 // Start starts an agent without waiting for it, and powers on the host if needed. An empty role
 // keeps the previous one. If the host's directory has agent.hcl, it is added to the configuration.
-// If it has resolv.conf, only the agent sees that as /etc/resolv.conf.
+// If it has resolv.conf, only the agent sees that as /etc/resolv.conf. Its bin is first in the agent's PATH.
 func (n *Node) Start(role Role, flags ...string) error { return n.start(role, nil, flags) }
 
 // Join starts an agent with a join token in its environment.
@@ -113,7 +113,7 @@ func (n *Node) start(role Role, env, flags []string) error {
 		program = "unshare"
 	}
 	cmd := n.Any(context.Background(), program, argv...)
-	cmd.Env = append(cmd.Env, env...)
+	cmd.Env = append(append(cmd.Env, "PATH="+filepath.Join(n.Dir, "bin")+":"+os.Getenv("PATH")), env...)
 	cmd.Stdout, cmd.Stderr = log, log
 	start := cmd.Start
 	if n.noNftables {
