@@ -88,16 +88,25 @@ type prediction struct {
 // If a replacement then goes to another node, the cut counts as inconclusive.
 func (s *step) cutAsPredicted(lost *host) error {
 	var p *prediction
-	err := s.await("a prediction that lists what runs", func(ctx context.Context) (err error) {
-		p, err = s.predict(ctx, lost)
-		return err
-	})
+	predict := func() error {
+		return s.await("a prediction that lists what runs", func(ctx context.Context) (err error) {
+			p, err = s.predict(ctx, lost)
+			return err
+		})
+	}
+	err := predict()
+	if err == nil && slices.ContainsFunc(p.Services, func(one api.ServiceImpact) bool { return one.Delay > 0 }) {
+		// The scheduler delays the replacement of an allocation that is lost often. It counts the old ones.
+		s.journal.note("collect garbage, because a delay is predicted")
+		err = inOrder(func() error { return s.api().CollectGarbage(s.t.Context()) }, predict)
+	}
 	if err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.services)) {
 		one := p.services[name]
-		s.journal.note("PREDICTION for %s: %s %s, %d of %d run %v %s", lost.Name, name, one.Outcome, one.RunningAfter, one.Running, one.To, one.Reason)
+		s.journal.note("PREDICTION for %s: %s %s, %d of %d run %v after %v %s", lost.Name, name, one.Outcome, one.RunningAfter, one.Running,
+			one.To, one.Delay, one.Reason)
 	}
 	return s.powerCycle([]*host{lost}, func() error {
 		hasHappened := func(ctx context.Context) error {

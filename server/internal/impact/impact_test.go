@@ -302,6 +302,21 @@ func TestServiceOutcomes(t *testing.T) {
 			},
 			want: []string{"proxy stays-down 0/1: it is a system job, and runs on no other node", "agent unaffected 2/3"},
 		},
+		"an allocation that was lost often is replaced late": {
+			setUp: func(c *testCluster) {
+				c.run("web", "a", only("ab"))
+				job := c.Snapshot().Job("default", "web")
+				for range 10 {
+					running := slices.IndexFunc(slices.Collect(c.Snapshot().AllocsByNode(nodeA)), func(a *cluster.Allocation) bool { return !a.Terminal() })
+					old := slices.Collect(c.Snapshot().AllocsByNode(nodeA))[running].ID
+					c.Commit(&state.CommitPlan{At: c.Now.UnixNano(), Seed: c.NewID(), Plan: cluster.Plan{Namespace: "default", JobID: "web",
+						CreateIndex: job.CreateIndex, SnapshotIndex: c.Snapshot().Index(), Stops: []cluster.Stop{{ID: old, Lost: true}},
+						Places: []cluster.Placement{{NodeID: nodeA, TaskGroup: "app", Previous: old}}}})
+					c.Commit(&state.ReportAllocs{Updates: []cluster.AllocUpdate{{ID: c.Snapshot().Alloc(old).Details().NextAllocation, ClientStatus: cluster.ClientRunning}}})
+				}
+			},
+			want: []string{"web fails-over 1/1 to b after 2m0s"},
+		},
 		"a paused scheduler": {
 			setUp: func(c *testCluster) {
 				c.run("web", "a")
