@@ -241,9 +241,11 @@ func TestServiceOutcomes(t *testing.T) {
 				c.swapMeta(c.Snapshot().PutSchedulerConfig(cluster.SchedulerConfig{PreemptionConfig: cluster.PreemptionConfig{ServiceSchedulerEnabled: true}}))
 				c.Register(nodeB, func(n *cluster.Node) { n.Attributes[cluster.AttributePreemption] = "1" })
 				c.run("low", "b", memory(6000), priority(10), only("b"))
-				c.run("high", "a", memory(6000), priority(90), only("ab"))
+				c.run("high", "a", memory(3000), priority(90), only("ab"))
+				c.run("next", "a", memory(3000), priority(10), only("ab")) // fits once the victim has exited
 			},
-			want: []string{"low stays-down 0/1: a job with a higher priority would preempt it, and no other node can take it", "high fails-over 1/1 to b"},
+			want: []string{"low stays-down 0/1: a job with a higher priority would preempt it, and no other node can take it", "high fails-over 1/1 to b",
+				"next fails-over 1/1 to b"},
 		},
 		"a static port moves, or is taken": {
 			setUp: func(c *testCluster) {
