@@ -37,6 +37,10 @@ type nodePage struct {
 	Reason    string                 // the message of the last drain
 	Notice    string
 	MayChange bool
+
+	RebootRequired bool
+	Maintenance    *api.Maintenance // nil unless it is in maintenance, which hides the drain
+	EndCommand     string           // ends the maintenance
 }
 
 type driverRow struct {
@@ -71,6 +75,10 @@ func showNode(v *pageRequest) error {
 	if last := node.LastDrain; last != nil && !p.Eligible {
 		p.Drained = last.Status == cluster.DrainStatusComplete
 		p.Reason = last.Meta["message"]
+	}
+	p.RebootRequired = node.Attributes[cluster.AttributeRebootRequired] != ""
+	if !p.Eligible {
+		v.addMaintenance(ctx, &p, node)
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -126,6 +134,16 @@ func showNode(v *pageRequest) error {
 	}
 	sort.Slice(p.Drivers, func(i, j int) bool { return p.Drivers[i].Name < p.Drivers[j].Name })
 	return v.render("node", pageInfo{title: node.Name, section: "nodes", topics: []string{api.TopicNode + ":" + id.String(), api.TopicAllocation}, index: meta.Index}, p)
+}
+
+// addMaintenance leaves the page as it is if the records cannot be read, as on older servers.
+func (pr *pageRequest) addMaintenance(ctx context.Context, p *nodePage, node *cluster.Node) {
+	status, _, err := pr.Maintenance(ctx, api.Query{Stale: true})
+	if err != nil || status.Of(node.ID) == nil {
+		return
+	}
+	p.Maintenance, p.EndCommand = status.Of(node.ID), "cluster node maintain -end "+cluster.ShellWord(node.Name)
+	p.Drain, p.Drained = nil, false
 }
 
 // changeNode sets a node's eligibility, or starts or cancels its drain.
