@@ -27,7 +27,8 @@ type testCluster struct {
 	hosts    map[cluster.ID]*api.HostBoot // those that are on
 	lagging  cluster.ID                   // a server that is not healthy
 	removed  cluster.ID
-	refusal  error // of the next reboot
+	yielding cluster.ID // a node that does not take the virtual IP
+	refusal  error      // of the next reboot
 	refused  map[cluster.ID]error
 	rebooted []string
 	evals    int  // calls of nodeEvals
@@ -50,7 +51,7 @@ func (w *testCluster) observe() observation {
 		removed:   func(id cluster.ID) bool { return id == w.removed },
 		nodeEvals: func(*state.Snapshot, *cluster.Node, time.Time) []cluster.Evaluation { w.evals++; return nil }}
 	for id := range w.hosts {
-		o.members[id] = cluster.Member{State: cluster.MemberAlive}
+		o.members[id] = cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{YieldsVirtualIP: map[cluster.ID]string{w.yielding: "mac"}[id]}}
 	}
 	for _, id := range w.voters {
 		o.servers = append(o.servers, api.ServerHealth{ID: id, Voter: true, Leader: id == w.leader, Healthy: w.hosts[id] != nil && id != w.lagging})
@@ -192,7 +193,10 @@ func TestMaintenanceHandsOverAndEndsAfterTheReboot(t *testing.T) {
 	w.lagging = a
 	w.powerOn(a, time.Minute)
 	w.expect("a recovering (the server to catch up)")
-	w.lagging = cluster.ID{}
+	w.lagging, w.yielding = cluster.ID{}, a
+	w.settle(0)
+	w.expect("a recovering (the ingress to be ready for the virtual IP)")
+	w.yielding = cluster.ID{}
 	w.settle(0)
 	w.expect(`a recovering (job "db" to become healthy)`) // its last report predates the reboot
 	w.report(db, true)
@@ -231,8 +235,36 @@ func TestExpiryEndsOnlyTheWait(t *testing.T) {
 	}
 	w.Must(w.maintain(b, false))
 	w.expect("b ready")
-	w.Must(w.request(func(s *step) error { return s.requestEnd(b) }))
+	s := newStep(w.observe())
+	w.Must(s.requestEnd(b))
+	if w.store(s); maintenance.IsAwaited(w.Snapshot(), b) {
+		t.Error("allocations still wait for the node, although its maintenance has ended")
+	}
+	w.settle(0)
 	w.expect("")
+}
+
+func TestMaintenanceWaitsForAnAllocationsHealth(t *testing.T) {
+	w := newTestCluster(t)
+	web := w.Start(w.Submit("web", "abc"), b, cluster.ClientRunning)
+	w.Must(w.maintain(b, false))
+	w.expect(`b draining (job "web" to move)`)
+	w.report(web, true)
+	w.settle(0)
+	w.expect("b ready")
+}
+
+func TestLeadershipGoesToAServerThatStays(t *testing.T) {
+	for _, prepare := range []func(*testCluster){
+		func(w *testCluster) { w.Must(w.maintain(b, false)) },
+		func(w *testCluster) { w.lagging = b },
+	} {
+		w := newTestCluster(t)
+		prepare(w)
+		if w.Must(w.maintain(a, true)); w.leader != c {
+			t.Errorf("the leader is %s, want c", w.leader)
+		}
+	}
 }
 
 func TestQuorumNeedsAConfirmation(t *testing.T) {
@@ -361,6 +393,23 @@ func TestOldRebootDoesNotResume(t *testing.T) {
 	w.store(s)
 	w.settle(24 * time.Hour)
 	w.expect("reboot failed: b failed")
+
+	s = newStep(w.observe())
+	w.Must(s.requestReboot(w.NewID(), api.RebootRequest{Nodes: []cluster.ID{b}}, nil))
+	s.advanceReboot()
+	s.finishDraining(s.records.Of(b))
+	w.store(s)
+	if w.settle(24 * time.Hour); w.rebooted != nil {
+		t.Errorf("rebooted %v a day after the request", w.rebooted)
+	}
+}
+
+func TestNextHostIsNotTouchedWhileItHasARisk(t *testing.T) {
+	w := newTestCluster(t)
+	w.Must(w.reboot(api.RebootRequest{Nodes: []cluster.ID{b, c}}))
+	w.lagging = a
+	w.powerOn(b, time.Minute)
+	w.expect("reboot running: b complete c pending (enough other servers to keep the quorum)")
 }
 
 func TestRebootChecksAllHostsFirst(t *testing.T) {
