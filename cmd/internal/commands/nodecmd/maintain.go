@@ -46,6 +46,9 @@ func nodeMaintain(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
+			if _, _, err := client.Maintenance(c.Ctx(), api.Query{}); err != nil { // older servers mistake the other routes for a node's
+				return explainMaintenanceError("read maintenance", err)
+			}
 			if c.Bool("end") {
 				return endMaintenance(c, client, node)
 			}
