@@ -398,6 +398,7 @@ func TestOldRebootDoesNotResume(t *testing.T) {
 	w.Must(s.requestReboot(w.NewID(), api.RebootRequest{Nodes: []cluster.ID{b}}, nil))
 	s.advanceReboot()
 	s.finishDraining(s.records.Of(b))
+	w.Commit(&state.DrainNode{ID: b, Spec: &cluster.DrainSpec{}})
 	w.store(s)
 	if w.settle(24 * time.Hour); w.rebooted != nil {
 		t.Errorf("rebooted %v a day after the request", w.rebooted)
