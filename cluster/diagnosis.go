@@ -164,6 +164,8 @@ type DiagnosisInput struct {
 	Summary *JobSummary
 	Launch  *Diagnosis // of the latest child of a periodic or parameterized job, or nil
 
+	InMaintenance func(node ID) bool // optional
+
 	// Volumes, Claims and Images are optional. They add recovery advice, and change no condition.
 	Volumes []*Volume      // of the job's namespace
 	Claims  []*VolumeClaim // of the job

@@ -40,6 +40,9 @@ func (di *DiagnosisInput) drainNotes() (notes []string) {
 
 // drainNote describes one node's drain. Allocations that use a volume there cannot migrate.
 func (di *DiagnosisInput) drainNote(n *Node, allocs []*Allocation) string {
+	if di.InMaintenance != nil && di.InMaintenance(n.ID) {
+		return fmt.Sprintf("node %s is in maintenance: allocations that cannot move keep running until its host shuts down", n.Name)
+	}
 	deadline := n.DrainStrategy.ForceDeadline
 	for _, v := range di.Volumes {
 		if v.NodeID != n.ID || v.Move != nil || v.Share != nil || !slices.ContainsFunc(allocs, func(a *Allocation) bool { return a.Uses(v) }) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/maintenance"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -16,6 +17,7 @@ func Collect(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now ti
 		Now: now, Job: job, Versions: sn.JobVersions(job.Namespace, job.ID), Evals: slices.Collect(sn.EvalsByJob(job.Namespace, job.ID)),
 		Deployments: slices.Collect(sn.DeploymentsByJob(job.Namespace, job.ID)), Allocs: slices.Collect(sn.AllocsByJob(job.Namespace, job.ID)),
 		Nodes: nodes, Node: sn.Node, Scaling: sn.ScalingEvents(job.Namespace, job.ID), BrokerPaused: sn.IsEvalBrokerPaused(),
+		InMaintenance: func(node cluster.ID) bool { return maintenance.Of(sn, node) != nil },
 	}
 	e.Evals = slices.DeleteFunc(e.Evals, func(eval *cluster.Evaluation) bool {
 		return eval.JobModifyIndex != 0 && eval.JobModifyIndex < job.CreateIndex

@@ -75,7 +75,9 @@ func startMaintenance(c *cli.Context, client *api.Client, node resolve.ClusterNo
 		if m = status.Of(node.ID); m == nil || m.Phase == api.MaintenanceRecovering {
 			return true
 		}
-		p.note("start", "Node %s is in maintenance; alerts and rebuilds wait until %s", node.Name, c.Out.Timestamp(m.Until.UnixNano()))
+		if p.printed["start"] == "" { // the text has a relative time
+			p.note("start", "Node %s is in maintenance; alerts and rebuilds wait until %s", node.Name, c.Out.Timestamp(m.Until.UnixNano()))
+		}
 		p.noteWaiting("waiting", "Waiting", m.Waiting)
 		return m.Phase != api.MaintenanceDraining || m.Expired
 	})

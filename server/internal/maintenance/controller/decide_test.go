@@ -415,8 +415,8 @@ func TestNextHostIsNotTouchedWhileItHasARisk(t *testing.T) {
 
 func TestRebootChecksAllHostsFirst(t *testing.T) {
 	w := newTestCluster(t)
-	w.hosts[c].Refusal = "it is not a service"
-	w.expectError(w.reboot(api.RebootRequest{All: true}), "no host was rebooted: node c cannot reboot its host: it is not a service")
+	w.hosts[a].Refusal, w.hosts[c].Refusal = "it is not a service", "it is not a service"
+	w.expectError(w.reboot(api.RebootRequest{All: true}), "no host was rebooted: c, a: it is not a service")
 	w.expectError(w.reboot(api.RebootRequest{Nodes: []cluster.ID{{9}}}), "not found")
 	w.expectError(w.reboot(api.RebootRequest{}), "either Nodes or All")
 	w.expectError(w.reboot(api.RebootRequest{All: true, Timeout: -1}), "positive duration")

@@ -4,8 +4,7 @@ package controller
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -164,7 +163,8 @@ func (s *step) requestReboot(id cluster.ID, req api.RebootRequest, unreachable m
 	}
 	r := &api.Reboot{ID: id, Status: api.RebootRunning, StartedAt: s.now, Timeout: req.Timeout, Until: s.now.Add(req.Timeout)}
 	var risks []risk
-	var refusals []error
+	var refusals []string
+	refusing := map[string][]string{} // the names of the nodes, by their agents' reason
 	for _, node := range s.targets(req) {
 		host := api.RebootHost{NodeID: node, Node: s.nodeName(node), Status: api.RebootSkipped}
 		switch boot, err := s.boots[node], s.checkAvailable(node, unreachable[node]); {
@@ -173,17 +173,20 @@ func (s *step) requestReboot(id cluster.ID, req api.RebootRequest, unreachable m
 		case req.IfRequired && boot != nil && !boot.Required:
 			host.Reason = "it needs no reboot"
 		case err != nil:
-			refusals = append(refusals, err)
+			refusals = append(refusals, err.Error())
 		case boot.Refusal != "":
-			refusals = append(refusals, fmt.Errorf("node %s cannot reboot its host: %s", host.Node, boot.Refusal))
+			refusing[boot.Refusal] = append(refusing[boot.Refusal], host.Node)
 		default:
 			host.Status, risks = api.RebootPending, append(risks, s.risks(node)...)
 		}
 		r.Hosts = append(r.Hosts, host)
 	}
+	for _, reason := range slices.Sorted(maps.Keys(refusing)) {
+		refusals = append(refusals, strings.Join(refusing[reason], ", ")+": "+reason)
+	}
 	switch {
 	case len(refusals) > 0:
-		return rejected("no host was rebooted: %v", errors.Join(refusals...))
+		return rejected("no host was rebooted: %s", strings.Join(refusals, "\n"))
 	case len(risks) > 0 && !req.Force:
 		return confirmationError(risks)
 	}
