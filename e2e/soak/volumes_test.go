@@ -75,7 +75,12 @@ func (s *soak) startWriter() (stop func()) {
 		writers.Go(func() {
 			for serial := 0; timeutil.Sleep(ctx, 300*time.Millisecond); serial++ {
 				record := fmt.Sprintf("%s-%d-at-%.0fs", v.service, serial, s.journal.age().Seconds())
-				if _, _, err := s.visitor.request(ctx, s.hosts[rand.IntN(len(s.hosts))], http.MethodPost, v.service, "/records/"+record); err == nil {
+				through := s.hosts[rand.IntN(len(s.hosts))]
+				switch receiver, _, err := s.visitor.request(ctx, through, http.MethodPost, v.service, "/records/"+record); {
+				case err != nil:
+				case receiver != v.service:
+					s.violation("a request reaches only its service", fmt.Errorf("%s has passed record %s to service %q", through.Name, record, receiver))
+				default:
 					s.records.add(v.service, record)
 				}
 				// A single scan can see a container before its exit, and its successor after that.

@@ -107,7 +107,7 @@ func serve(name string) error {
 	handle("GET /{$}", func(string) ([]byte, error) { return []byte(identity), nil })
 	handle("GET /call/{argument}", func(host string) ([]byte, error) { return get("http://" + host + ":8080/") })
 	handle("GET /records", func(string) ([]byte, error) { return os.ReadFile("/data/records") })
-	handle("POST /records/{argument}", func(record string) ([]byte, error) { return nil, store(record) })
+	handle("POST /records/{argument}", func(record string) ([]byte, error) { return []byte(name), store(record) })
 	return http.ListenAndServe(":8080", nil)
 }
 
