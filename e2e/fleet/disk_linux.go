@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -98,13 +99,17 @@ func (n *Node) CutPower(d *Disk) error {
 	// The disk fails first, because the exit of a container would flush it. No process may notice.
 	n.CutOff()
 	defer n.Heal()
-	for _, pid := range n.Processes() {
+	tasks := n.taskProcesses()
+	for _, pid := range append(n.Processes(), tasks...) {
 		stopThreads(pid)
 	}
 	if err := d.Fail(); err != nil {
 		return err
 	}
 	thawCgroups(filepath.Join(n.Data(), "supervisor"))
+	for _, pid := range tasks {
+		_ = unix.Kill(pid, unix.SIGKILL) // it may have exited
+	}
 	if err := n.PowerOff(); err != nil {
 		return err
 	}
@@ -112,6 +117,20 @@ func (n *Node) CutPower(d *Disk) error {
 	for unix.Unmount(d.dir, unix.MNT_DETACH) == nil { // an agent can have mounted the directory on itself
 	}
 	return d.mount()
+}
+
+// taskProcesses returns the processes in the cgroups of the host's tasks. Processes misses a container
+// whose supervisor was killed.
+func (n *Node) taskProcesses() (pids []int) {
+	for _, task := range TaskCgroups(filepath.Join(n.Data(), "supervisor")) {
+		text, _ := os.ReadFile(filepath.Join(task, "cgroup.procs")) // the task may have ended
+		for field := range strings.FieldsSeq(string(text)) {
+			if pid, err := strconv.Atoi(field); err == nil && pid > 0 {
+				pids = append(pids, pid)
+			}
+		}
+	}
+	return pids
 }
 
 // stopThreads sends SIGSTOP to each thread of a process, so that none returns from its system call.

@@ -10,7 +10,10 @@ import (
 	"math"
 	"math/rand/v2"
 	"net/http"
+	"os"
 	"path"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"time"
 
@@ -47,16 +50,28 @@ func (s *soak) runPredictedCuts(done float64) {
 	}
 }
 
-// containerMap has the process IDs of each service's containers, by service and host.
-type containerMap map[string]map[string][]int
+// containerMap has the directories in /proc of each service's containers, by service and host.
+type containerMap map[string]map[string][]string
 
+var allocIDVariable = regexp.MustCompile(`(?:^|\x00)NOMAD_ALLOC_ID=([^\x00]+)`)
+
+// locateContainers finds a container's host by its allocation's directory. The process tree would not
+// do, because a container outlives its supervisor.
 func (s *soak) locateContainers() containerMap {
 	all := containerMap{}
+	processes, _ := filepath.Glob("/proc/[0-9]*")
 	for name := range s.expected() {
-		all[name] = map[string][]int{}
-		for _, h := range s.running() {
-			if pids := lists.Filter(h.Processes(), func(pid int) bool { return isContainer(fmt.Sprint("/proc/", pid), name, false) }); len(pids) > 0 {
-				all[name][h.Name] = pids
+		all[name] = map[string][]string{}
+		for _, process := range lists.Filter(processes, func(process string) bool { return isContainer(process, name, false) }) {
+			env, _ := os.ReadFile(process + "/environ") // it may have exited
+			id := allocIDVariable.FindSubmatch(env)
+			if id == nil {
+				continue
+			}
+			for _, h := range s.hosts {
+				if _, err := os.Stat(filepath.Join(h.Data(), "alloc", string(id[1]))); err == nil {
+					all[name][h.Name] = append(all[name][h.Name], process)
+				}
 			}
 		}
 	}
@@ -66,8 +81,8 @@ func (s *soak) locateContainers() containerMap {
 // count returns the number of a service's containers on each host, and in total.
 func (m containerMap) count(service string) (byHost map[string]int, total int) {
 	byHost = map[string]int{}
-	for h, pids := range m[service] {
-		byHost[h], total = len(pids), total+len(pids)
+	for h, processes := range m[service] {
+		byHost[h], total = len(processes), total+len(processes)
 	}
 	return byHost, total
 }
@@ -140,11 +155,11 @@ func (s *step) cutAsPredicted(lost *host) error {
 	})
 }
 
-// predict asks a random host, and checks that the prediction starts from what runs.
+// predict asks a random server, and checks that the prediction starts from what runs.
 func (s *step) predict(ctx context.Context, lost *host) (*prediction, error) {
 	p := &prediction{lost: lost, others: lists.Filter(s.hosts, func(h *host) bool { return h != lost }), services: map[string]api.ServiceImpact{},
 		before: s.locateContainers()}
-	client := pick(s.rng, s.hosts...).API()
+	client := pick(s.rng, s.servers()...).API()
 	_, meta, err := client.Allocations(ctx, api.Query{})
 	if err != nil {
 		return nil, err
@@ -213,7 +228,7 @@ func (p *prediction) checkCounts(after containerMap) (err error) {
 func (p *prediction) checkSurvivors(after containerMap) (err error) {
 	for name := range p.services {
 		for _, h := range p.others {
-			if slices.ContainsFunc(p.before[name][h.Name], func(pid int) bool { return !slices.Contains(after[name][h.Name], pid) }) {
+			if slices.ContainsFunc(p.before[name][h.Name], func(process string) bool { return !slices.Contains(after[name][h.Name], process) }) {
 				err = errors.Join(err, fmt.Errorf("a container of %s on %s has not kept running", name, h.Name))
 			}
 		}
