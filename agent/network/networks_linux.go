@@ -52,6 +52,7 @@ type Networks struct {
 	clusterRange    cluster.AddressRange // the overlay range of the whole cluster
 	subnet          cluster.Subnet       // has both
 	lastHostNumber  uint32               // the most recently allocated
+	formerAddrs     []netip.Addr         // of the networks that a reboot has removed; other nodes may still send to them
 	records         map[cluster.ID]networkRecord
 	hostModified    bool // host sysctls or rules may have been changed
 	forwardingReady bool // IP forwarding is set up
@@ -126,6 +127,7 @@ func Open(config Config) (*Networks, error) {
 	for id, r := range n.records {
 		if !isNamespaceMount(n.namespacePath(r)) { // the host rebooted, or a driver's namespace was removed
 			delete(n.records, id)
+			n.formerAddrs = append(n.formerAddrs, r.Addresses...)
 			err = errors.Join(err, removeNamespace(n.statePath(id.String())), os.Remove(n.statePath(id.String()+".json")))
 		}
 	}
@@ -224,7 +226,7 @@ func (n *Networks) saveRecordLocked(s Spec) (networkRecord, error) {
 		r.Addresses = nil
 	case len(r.Addresses) == 0:
 		var err error
-		if r.Addresses, n.lastHostNumber, err = allocateAddrs(n.usablePrefixesLocked(), n.lastHostNumber, n.isAddrUsedLocked); err != nil {
+		if r.Addresses, err = n.allocateAddrsLocked(); err != nil {
 			return r, err
 		}
 	}
@@ -300,6 +302,17 @@ func (n *Networks) usablePrefixesLocked() []netip.Prefix {
 		return n.prefixes
 	}
 	return slices.DeleteFunc(slices.Clone(n.prefixes), func(p netip.Prefix) bool { return p.Addr().Is6() })
+}
+
+// allocateAddrsLocked takes an address from before the reboot only if no other is free. A connection
+// attempt that has waited for the host would otherwise reach another service.
+func (n *Networks) allocateAddrsLocked() (addrs []netip.Addr, err error) {
+	prefixes, last := n.usablePrefixesLocked(), n.lastHostNumber
+	isUsedOrFormer := func(a netip.Addr) bool { return n.isAddrUsedLocked(a) || slices.Contains(n.formerAddrs, a) }
+	if addrs, n.lastHostNumber, err = allocateAddrs(prefixes, last, isUsedOrFormer); err != nil {
+		addrs, n.lastHostNumber, err = allocateAddrs(prefixes, last, n.isAddrUsedLocked)
+	}
+	return addrs, err
 }
 
 func (n *Networks) isAddrUsedLocked(a netip.Addr) bool {

@@ -41,7 +41,7 @@ func loadRecords(dir string) (map[cluster.ID]networkRecord, error) {
 }
 
 // saveJSON replaces a file atomically. It does not fsync, because the state that the file describes
-// does not survive a reboot either.
+// does not survive a reboot either. After a power loss, Open therefore misses the last seconds' addresses.
 func saveJSON(path string, value any) error {
 	return atomicfile.WriteJSON(path, value, atomicfile.NoSync)
 }
