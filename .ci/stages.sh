@@ -39,6 +39,7 @@ storage-usage     hosts     600  -     operations on replicated volumes; failove
 storage-shared    hosts     600  -     shared volumes on NFS and Samba: owners, moves, power cuts, partitions and outages
 storage-backup    hosts     660  -     restic backups of busy databases on a replicated volume and on NFS
 storage-upgrade   hosts     240  -     an upgrade from 0.4.0 with a replicated and a shared volume in use
+reboot            hosts     600  -     cluster node reboot, on three hosts with replicated PostgreSQL and a virtual IP
 storage-stock     hosts    1200  -     encryption, isolation and memory pressure of DRBD on a stock kernel'
 
 # stage_column NAME N prints column N of the stage's row.
@@ -181,6 +182,7 @@ stage_storage_usage() { boot_test ./e2e/hosts 'TestStorage(Lifecycle|PostgreSQL|
 stage_storage_shared() { boot_test ./e2e/hosts 'TestSharedVolume(Faults|Usage)'; }
 stage_storage_backup() { boot_test ./e2e/hosts TestBackupUnderLoad; }
 stage_storage_upgrade() { boot_test ./e2e/hosts TestStorageUpgrade; }
+stage_reboot() { boot_test ./e2e/hosts TestRollingReboot; }
 stage_storage_stock() { boot_test ./e2e/hosts TestStorageStockKernel; }
 stage_systemd() { .ci/systemd; }
 stage_ssh_setup() { .ci/ssh-setup; }

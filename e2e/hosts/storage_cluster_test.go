@@ -27,7 +27,7 @@ import (
 )
 
 var (
-	guestSystem = flag.String("storage.system", string(vm.UserMode), "the guests of tests that can use any kernel: uml, qemu or systemd")
+	guestSystem = flag.String("storage.system", string(vm.UserMode), "the guests of tests that can use any kernel: uml, uml-systemd, qemu or systemd")
 	stepTimeout = flag.Duration("storage.timeout", 5*time.Minute, "the limit for each command and wait")
 	keptLogs    = flag.String("storage.logs", "../../bin/storage-logs", "the directory that keeps the logs of failed tests")
 )
@@ -102,7 +102,7 @@ func bootGuestsWith(t *testing.T, binary func(*testing.T) string, system vm.Syst
 
 	tools := filepath.Join(c.dir, "tools")
 	vm.Compile(t, "amd64", "e2e/hosts/recorder", filepath.Join(tools, "recorder"), "build")
-	if system == vm.Systemd {
+	if system.HasSystemd() {
 		vm.RunTool(t, ".ci/deb/native", c.binary, filepath.Join(tools, "current.deb"))
 	} else {
 		vm.RunTool(t, "cp", c.binary, filepath.Join(tools, "cluster"))

@@ -94,6 +94,16 @@ func (h *LANHost) connectLink(ctx context.Context) (net.HardwareAddr, error) {
 // On reports whether the host is powered on.
 func (h *LANHost) On() bool { return h.exited != nil }
 
+// HasShutDown reports whether the kernel of a host that is powered on has exited.
+func (h *LANHost) HasShutDown() bool {
+	select {
+	case <-h.exited:
+		return true
+	default:
+		return false
+	}
+}
+
 // Boot powers the host on, and returns when commands can run.
 func (h *LANHost) Boot(ctx context.Context) error {
 	if h.On() {

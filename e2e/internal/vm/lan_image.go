@@ -24,10 +24,16 @@ type System string
 
 // The systems, from the fastest to the most realistic.
 const (
-	UserMode System = "uml"     // the User-mode Linux of .ci/uml-kernel, without an init system
-	Stock    System = "qemu"    // Debian's stock kernel in QEMU, without an init system
-	Systemd  System = "systemd" // Debian's stock kernel in QEMU, with systemd
+	UserMode        System = "uml"         // the User-mode Linux of .ci/uml-kernel, without an init system
+	UserModeSystemd System = "uml-systemd" // the same with systemd
+	Stock           System = "qemu"        // Debian's stock kernel in QEMU, without an init system
+	Systemd         System = "systemd"     // Debian's stock kernel in QEMU, with systemd
 )
+
+func (s System) isUserMode() bool { return s == UserMode || s == UserModeSystemd }
+
+// HasSystemd reports whether systemd is the init system.
+func (s System) HasSystemd() bool { return s == Systemd || s == UserModeSystemd }
 
 // Image is what LANHosts boot from. Concurrent hosts can share it.
 type Image struct {
@@ -48,7 +54,7 @@ func NewImage(t testing.TB, system System, toolsDir string) Image {
 	}
 	image := Image{system: system, init: write(lanInit), root: filepath.Join(RunTool(t, ".ci/host-disk"), "disk.img")}
 	switch system {
-	case UserMode:
+	case UserMode, UserModeSystemd:
 		dir := RunTool(t, ".ci/uml-kernel")
 		RunTool(t, "cp", "-a", filepath.Join(dir, "lib/modules"), toolsDir)
 		image.kernel = filepath.Join(dir, "linux")
@@ -57,7 +63,7 @@ func NewImage(t testing.TB, system System, toolsDir string) Image {
 		image.kernel = filepath.Join(k.dir, "vmlinuz")
 		image.initramfs = write(k.initramfs(t, []string{"virtio_rng", "virtio_net", "dm_mod"}, nil))
 	default:
-		t.Fatalf("unknown system %q: use %s, %s or %s", system, UserMode, Stock, Systemd)
+		t.Fatalf("unknown system %q: use %s, %s, %s or %s", system, UserMode, UserModeSystemd, Stock, Systemd)
 	}
 	image.tools = NewDisk(t, toolsDir)
 	return image
@@ -81,7 +87,7 @@ func (i Image) createDisks(t testing.TB, dir string) {
 
 // diskPrefix starts the device names of the root, tools, volumes and spare disks, a to d.
 func (i Image) diskPrefix() string {
-	if i.system == UserMode {
+	if i.system.isUserMode() {
 		return "/dev/ubd"
 	}
 	return "/dev/vd"
@@ -90,8 +96,8 @@ func (i Image) diskPrefix() string {
 // commandLine returns the command that boots a host, in the directory of its disks.
 func (i Image) commandLine(name, address string, mac net.HardwareAddr) []string {
 	const memory = "640M"
-	parameters := fmt.Sprintf("name=%s address=%s disks=%s with_systemd=%t", name, address, i.diskPrefix(), i.system == Systemd)
-	if i.system == UserMode {
+	parameters := fmt.Sprintf("name=%s address=%s disks=%s with_systemd=%t", name, address, i.diskPrefix(), i.system.HasSystemd())
+	if i.system.isUserMode() {
 		return append([]string{
 			i.kernel, "mem=" + memory, "uml_dir=.", "root=/dev/ubda", "rw", "con=null", "con0=null,fd:1",
 			"ubd0=root", "ubd1rc=" + i.tools, "ubd2=volumes", "ubd3=spare",

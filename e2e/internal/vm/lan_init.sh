@@ -31,6 +31,11 @@ if [ "$with_systemd" = true ]; then
 		"$address" >/etc/systemd/network/eth0.network
 	rm -f /etc/systemd/system/serial-ssh.service
 	ln -sf /usr/lib/systemd/system/ssh.service /etc/systemd/system/multi-user.target.wants
+	if [ "$disks" = /dev/ubd ]; then # like QEMU's -no-reboot, as User-mode Linux would start again by itself
+		mkdir -p /usr/lib/systemd/system-shutdown
+		printf '#!/bin/busybox sh\nbusybox poweroff -f\n' >/usr/lib/systemd/system-shutdown/stay-off
+		chmod +x /usr/lib/systemd/system-shutdown/stay-off
+	fi
 	exec /usr/lib/systemd/systemd
 fi
 
