@@ -59,7 +59,7 @@ func (g *TaskGroup) PinnedReason() string {
 // data: that in a host path, or in a sticky ephemeral disk that does not migrate.
 func (g *TaskGroup) LeavesDataBehind() bool {
 	return g.EphemeralDisk.Sticky && !g.EphemeralDisk.Migrate ||
-		slices.ContainsFunc(g.Tasks, func(t Task) bool { return t.hostPathWrites() != "" })
+		slices.ContainsFunc(g.Tasks, func(t Task) bool { return len(t.WrittenHostPaths()) > 0 })
 }
 
 // hostExposure describes a container's other access to its host, or returns "" if it has none.
@@ -97,17 +97,21 @@ func (t *Task) externalWrites(g *TaskGroup) string {
 			return fmt.Sprintf("writes to volume %q", m.Volume)
 		}
 	}
-	return t.hostPathWrites()
+	if paths := t.WrittenHostPaths(); len(paths) > 0 {
+		return "writes to host path " + paths[0]
+	}
+	return ""
 }
 
-// hostPathWrites is externalWrites for the mounts in the driver's configuration.
-func (t *Task) hostPathWrites() string {
+// WrittenHostPaths returns the sources of the writable mounts in the driver's configuration that may be
+// outside the allocation directory. They include the names of Docker volumes.
+func (t *Task) WrittenHostPaths() (sources []string) {
 	for _, text := range configStrings(t.Config["volumes"]) {
 		source, rest, _ := strings.Cut(text, ":")
 		if _, options, _ := strings.Cut(rest, ":"); !isOutsideAlloc(source) && t.Config["volume_driver"] == nil || hasReadOnlyOption(options) {
 			continue
 		}
-		return fmt.Sprintf("writes to host path %s", source)
+		sources = append(sources, source)
 	}
 	for _, name := range []string{"mount", "mounts"} {
 		for _, m := range configBlocks(t.Config[name]) {
@@ -116,10 +120,10 @@ func (t *Task) hostPathWrites() string {
 			if isTrue(m["readonly"]) || kind == "tmpfs" || kind != "volume" && kind != "" && !isOutsideAlloc(source) { // the default type is volume
 				continue
 			}
-			return fmt.Sprintf("writes to host path %s", source)
+			sources = append(sources, source)
 		}
 	}
-	return ""
+	return sources
 }
 
 func hasReadOnlyOption(options string) bool {

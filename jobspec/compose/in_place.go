@@ -10,6 +10,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -66,7 +67,7 @@ func (t *translator) staysInPlace(source string) bool {
 // isSystemPath reports whether a path must not be registered as a volume, which all jobs in the namespace
 // could write to.
 func isSystemPath(source string) bool {
-	return belongsToHost(source) || source == "/var" || source == "/var/lib" ||
+	return containerpolicy.BelongsToHost(source) || source == "/var" || source == "/var/lib" ||
 		slices.ContainsFunc([]string{"/bin", "/sbin", "/lib64"}, func(dir string) bool { return contains(dir, source) })
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // isRelative reports whether a source is relative to the project directory.
@@ -21,23 +22,6 @@ func isRelative(source string) bool { return !path.IsAbs(source) && !isInHome(so
 func isInHome(source string) bool { return source == "~" || strings.HasPrefix(source, "~/") }
 
 func isDockerSocket(source string) bool { return path.Base(source) == "docker.sock" }
-
-func isSocket(source string) bool {
-	return path.Ext(source) == ".sock" || path.Ext(source) == ".socket"
-}
-
-// holdsNoData reports whether a host path is the same on every node, or has no content to lose.
-func holdsNoData(source string) bool {
-	return source == "/etc/localtime" || source == "/etc/timezone" || isSocket(source) ||
-		slices.ContainsFunc([]string{"/run", "/var/run", "/proc", "/sys", "/lib/modules"}, func(dir string) bool { return contains(dir, source) }) &&
-			!contains("/run/media", source) && !contains("/run/mount", source) // removable disks
-}
-
-// belongsToHost reports whether a path is part of the operating system, which a volume cannot replace.
-func belongsToHost(source string) bool {
-	return source == "/" || holdsNoData(source) ||
-		slices.ContainsFunc([]string{"/dev", "/etc", "/usr", "/lib", "/boot", "/var/log", "/var/lib/docker"}, func(dir string) bool { return contains(dir, source) })
-}
 
 // parent returns the directory that has the source, and false if there is none to go by.
 func parent(source string) (string, bool) {
@@ -83,7 +67,7 @@ func (t *translator) volumeRoot(source string) (root string) {
 		if t.Record.Paths[at].Storage == InVolume {
 			return at
 		}
-		if t.writable[at] && (isRelative(at) || t.PathsAsVolumes && !belongsToHost(at)) && !t.staysInPlace(at) {
+		if t.writable[at] && (isRelative(at) || t.PathsAsVolumes && !containerpolicy.BelongsToHost(at)) && !t.staysInPlace(at) {
 			root = at
 		}
 	}
@@ -213,12 +197,12 @@ func (t *taskBuilder) hostPath(at []string, m types.ServiceVolumeConfig) {
 	}
 	holdsData := !m.ReadOnly || t.Record.Paths[source].Storage == OnHost && t.isInReadOnlyBind(source) // it stays on its node
 	for other := range t.writable {
-		holdsData = holdsData || overlaps(other, source) && !holdsNoData(other) && !belongsToHost(source)
+		holdsData = holdsData || overlaps(other, source) && !containerpolicy.HoldsNoData(other) && !containerpolicy.BelongsToHost(source)
 	}
-	if holdsData && !holdsNoData(source) && !t.isGlobal() {
+	if holdsData && !containerpolicy.HoldsNoData(source) && !t.isGlobal() {
 		t.result.Record.Paths[source] = Path{Storage: OnHost}
 		t.job.HostPaths = lists.AppendUnique(t.job.HostPaths, source)
-	} else if !belongsToHost(source) && !t.isGlobal() && t.serviceExtension(t.service).node == "" {
+	} else if !containerpolicy.BelongsToHost(source) && !t.isGlobal() && t.serviceExtension(t.service).node == "" {
 		t.readPaths = append(t.readPaths, readPath{at, source})
 	}
 	if isInHome(source) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/text/hclblock"
 )
@@ -79,7 +80,7 @@ func (b *jobBuilder) hostResources() (devices, paths []string) {
 		}
 		for _, m := range b.serviceMounts(b.all[name], map[string]bool{}) {
 			v := b.asBind(m.ServiceVolumeConfig)
-			if source := path.Clean(v.Source); v.Type == types.VolumeTypeBind && !isRelative(source) && !belongsToHost(source) &&
+			if source := path.Clean(v.Source); v.Type == types.VolumeTypeBind && !isRelative(source) && !containerpolicy.BelongsToHost(source) &&
 				b.volumeRoot(source) == "" && !b.staysInPlace(source) {
 				paths = append(paths, source)
 			}

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // hostRuntimeNames are the entries of /run that belong to daemons of the host. Each node has its own.
@@ -27,8 +29,8 @@ func (b *jobBuilder) runtimeMounts() (all []runtimeMount) {
 			source := strings.TrimPrefix(path.Clean(v.Source), "/var")
 			rest, inRun := strings.CutPrefix(source, "/run/")
 			first, _, _ := strings.Cut(rest, "/")
-			if v.Type == types.VolumeTypeBind && inRun && holdsNoData(source) && !slices.Contains(hostRuntimeNames, first) {
-				all = append(all, runtimeMount{source, !v.ReadOnly && !isSocket(source)})
+			if v.Type == types.VolumeTypeBind && inRun && containerpolicy.HoldsNoData(source) && !slices.Contains(hostRuntimeNames, first) {
+				all = append(all, runtimeMount{source, !v.ReadOnly && !containerpolicy.IsSocket(source)})
 			}
 		}
 	}

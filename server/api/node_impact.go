@@ -78,7 +78,7 @@ type AddressChange struct{ From, To string }
 // VolumeImpact is data that would be lost if the node never returned.
 type VolumeImpact struct {
 	Namespace, Name string
-	ID              cluster.ID `json:",omitzero"` // zero for an anonymous or configured volume
+	ID              cluster.ID `json:",omitzero"` // zero unless it is a dynamic volume
 	// BackedUpAt is the time of its last backup that is stored on another host; zero if there is none.
 	BackedUpAt time.Time `json:",omitzero"`
 	Reason     string    `json:",omitempty"` // why a newer backup, or a replica, does not count

@@ -531,6 +531,10 @@ func TestLostDataCountsOnlyBackupsElsewhere(t *testing.T) {
 		n.AnonymousVolumes = []cluster.AnonymousVolume{{Namespace: "default", JobID: "cache", TaskGroup: "app", Path: "/data"}}
 	})
 	c.run("files", "aa", volume("disk"))
+	c.run("wiki", "a", func(_ *cluster.Job, g *cluster.TaskGroup) {
+		g.EphemeralDisk.Sticky = true
+		g.Tasks[0].Config = map[string]any{"volumes": []any{"/var/run/docker.sock:/sock", "/srv/ro:/ro:ro", "local/x:/x", "/srv/wiki:/data"}}
+	})
 	c.Add("mirrored", nodeA, nodeB)
 	c.Add("behind", nodeA, nodeB)
 	c.Exclude("behind")
@@ -555,10 +559,12 @@ func TestLostDataCountsOnlyBackupsElsewhere(t *testing.T) {
 	for _, v := range c.predict(nodeA, false).Volumes {
 		got = append(got, fmt.Sprintf("%s %v %s", v.Name, v.BackedUpAt.Equal(at), v.Reason))
 	}
-	want := []string{"behind false it has no other current replica", "bucket true ", "cache.app[0]:/data false it is an anonymous volume, which is never backed up",
+	want := []string{"/srv/wiki false it is a host path or Docker volume, which the cluster does not back up",
+		"behind false it has no other current replica", "bucket true ", "cache.app[0]:/data false it is an anonymous volume, which is never backed up",
 		"disk false it is a host_volume of the node's configuration, which the cluster does not back up",
 		"downloaded false the cluster does not know where its last backup is stored", "moved true ", "never false ",
-		"orphaned false its last backup is in a directory on a node that is down or was removed", "same-node false its last backup is in a directory on this node"}
+		"orphaned false its last backup is in a directory on a node that is down or was removed", "same-node false its last backup is in a directory on this node",
+		"wiki.app[0]:/alloc/data false it is a sticky ephemeral disk, which the cluster does not back up"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}

@@ -4,11 +4,13 @@ package impact
 
 import (
 	"cmp"
+	"path"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -29,21 +31,40 @@ func (in Input) lostVolumes(h host) (all []api.VolumeImpact) {
 			Reason: "it is an anonymous volume, which is never backed up", Remedy: "Mount a named volume at that path"})
 	}
 	for a := range in.Snapshot.AllocsByNode(h.id) {
-		if a.Terminal() {
-			continue
-		}
-		for _, request := range a.Group().Volumes {
-			name := request.SourceFor(int(a.Index))
-			if _, configured := node.HostVolume(name); configured && !request.ReadOnly {
-				all = append(all, api.VolumeImpact{Namespace: a.Namespace(), Name: name,
-					Reason: "it is a host_volume of the node's configuration, which the cluster does not back up", Remedy: "Move its data to a dynamic volume"})
-			}
+		if !a.Terminal() {
+			all = append(all, unmanagedData(a, node)...)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b api.VolumeImpact) int {
 		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 	})
 	return slices.Compact(all)
+}
+
+// unmanagedData returns the data that an allocation keeps on its node, outside dynamic volumes.
+func unmanagedData(a *cluster.Allocation, node *cluster.Node) (all []api.VolumeImpact) {
+	add := func(name, kind string) {
+		all = append(all, api.VolumeImpact{Namespace: a.Namespace(), Name: name,
+			Reason: "it is " + kind + ", which the cluster does not back up", Remedy: "Move its data to a dynamic volume"})
+	}
+	g := a.Group()
+	for _, request := range g.Volumes {
+		name := request.SourceFor(int(a.Index))
+		if _, configured := node.HostVolume(name); configured && !request.ReadOnly {
+			add(name, "a host_volume of the node's configuration")
+		}
+	}
+	for i := range g.Tasks {
+		for _, source := range g.Tasks[i].WrittenHostPaths() {
+			if source != "" && !containerpolicy.BelongsToHost(path.Clean(source)) { // the node reports anonymous volumes
+				add(source, "a host path or Docker volume")
+			}
+		}
+	}
+	if g.EphemeralDisk.Inherits() {
+		add(a.Name()+":/alloc/data", "a sticky ephemeral disk")
+	}
+	return all
 }
 
 // volumeImpact adds the last backup that outlives the node. The state has the time of only the newest one.
