@@ -129,6 +129,7 @@ func (l *portListener) serveLocked(s socket) {
 		t := &udpProxy{listener: l, socket: s, sessions: map[netip.AddrPort]*udpSession{}}
 		p.conns.Go(func() { t.receive(p.connCtx) })
 	case *net.TCPListener:
+		allowLostAddress(s)
 		p.conns.Go(func() { l.accept(s) })
 	}
 }
