@@ -132,6 +132,23 @@ func (r *rebootTest) get(ctx context.Context) error {
 	return nil
 }
 
+// holderOfVirtualIP returns the MAC address to which the client sends its requests.
+func (r *rebootTest) holderOfVirtualIP() (mac string) {
+	err := r.server().Do(func() error {
+		table, err := os.ReadFile("/proc/thread-self/net/arp")
+		for line := range strings.Lines(string(table)) {
+			if fields := strings.Fields(line); fields[0] == virtualIP {
+				mac = fields[3]
+			}
+		}
+		return err
+	})
+	if err != nil {
+		r.t.Error(err)
+	}
+	return mac
+}
+
 // startRequests sends requests until stop is called, which fails the test if any has failed.
 func (r *rebootTest) startRequests() (stop func()) {
 	ctx, cancel := context.WithCancel(r.t.Context())
@@ -140,8 +157,9 @@ func (r *rebootTest) startRequests() (stop func()) {
 	var failures []error
 	sending.Go(func() {
 		for ; timeutil.Sleep(ctx, 100*time.Millisecond); sent++ {
+			start, before := time.Now().UTC().Format("15:04:05.000"), r.holderOfVirtualIP()
 			if err := r.get(context.WithoutCancel(ctx)); err != nil {
-				failures = append(failures, fmt.Errorf("%s: %w", time.Now().UTC().Format(time.TimeOnly), err))
+				failures = append(failures, fmt.Errorf("%s, with the virtual IP at %s and then at %s: %w", start, before, r.holderOfVirtualIP(), err))
 			}
 		}
 	})
