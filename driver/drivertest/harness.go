@@ -6,6 +6,7 @@ package drivertest
 
 import (
 	"context"
+	"errors"
 	"crypto/rand"
 	"fmt"
 	"log/slog"
@@ -262,6 +263,15 @@ func (h *harness) wait(ctx context.Context, d driver.Driver, id string) *pending
 	}()
 	h.Cleanup(func() { <-p.done })
 	return p
+}
+
+// checkDestroyed checks the result of a Wait that was concurrent with Destroy.
+func (p *pendingWait) checkDestroyed() {
+	p.t.Helper()
+	<-p.done
+	if p.err == nil && p.result.Successful() || p.err != nil && !errors.Is(p.err, driver.ErrUnknown) {
+		p.t.Errorf("wait returned %+v, %v; want a failed exit or ErrUnknown", p.result, p.err)
+	}
 }
 
 func (p *pendingWait) exit() driver.Exit {

@@ -391,7 +391,7 @@ func testFreeze(h *harness) {
 	if err := h.driver.Destroy(h.ctx, task.ID); err != nil {
 		h.Fatal(err)
 	}
-	waiting.exit()
+	waiting.checkDestroyed()
 }
 
 // checkUnlocked fails the test unless the file's being unlocked matches want.
@@ -422,10 +422,7 @@ func testDestroy(h *harness) {
 		h.Fatal(err)
 	}
 	h.checkUnlocked(file, true)
-	<-waiting.done
-	if waiting.err == nil && waiting.result.Successful() || waiting.err != nil && !errors.Is(waiting.err, driver.ErrUnknown) {
-		h.Errorf("wait returned %+v, %v; want a failed exit or ErrUnknown", waiting.result, waiting.err)
-	}
+	waiting.checkDestroyed()
 	if _, err := h.driver.Wait(h.ctx, task.ID); !errors.Is(err, driver.ErrUnknown) {
 		h.Errorf("wait for a destroyed task: %v, want ErrUnknown", err)
 	}
