@@ -84,7 +84,7 @@ func (s *step) act(m *api.Maintenance) {
 			s.commands = append(s.commands, &state.UpsertEvals{At: at, Evals: evals})
 		}
 	case m.Phase == api.MaintenanceRebooting && s.runningHost(m) != nil && s.now.Before(m.Until) && s.refused[m.NodeID] == nil &&
-		boot != nil && boot.ID == m.BootID && !boot.Rebooting:
+		boot != nil && boot.ID == m.BootID && !boot.Rebooting && s.unacceptedRisk(m.NodeID) == api.Obstacle{}:
 		s.reboot = m
 	}
 	if to := s.successorOf(m); !to.IsZero() {

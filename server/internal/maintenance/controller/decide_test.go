@@ -467,3 +467,22 @@ func TestRemovedNodeLeavesNoRecord(t *testing.T) {
 	w.powerOff(b)
 	w.expect("reboot failed: b failed c pending")
 }
+
+func TestHostIsNotRebootedAfterTheLeaderHasFailed(t *testing.T) {
+	w := newTestCluster(t)
+	s := newStep(w.observe())
+	w.Must(s.requestReboot(w.NewID(), api.RebootRequest{Nodes: []cluster.ID{b}}, nil))
+	s.advanceReboot()
+	s.finishDraining(s.records.Of(b))
+	w.Commit(&state.DrainNode{ID: b, Spec: &cluster.DrainSpec{}})
+	w.store(s)
+
+	w.leader = c // before a could request the reboot
+	if w.powerOff(a); w.rebooted != nil {
+		t.Fatalf("rebooted %v, which leaves one of three servers", w.rebooted)
+	}
+	w.expect("b rebooting (enough other servers to keep the quorum); reboot running: b running")
+	if w.powerOn(a, time.Minute); !slices.Equal(w.rebooted, []string{"b"}) {
+		t.Errorf("rebooted %v after the server returned, want b", w.rebooted)
+	}
+}

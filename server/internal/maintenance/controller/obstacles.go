@@ -33,6 +33,8 @@ func (s *step) obstacle(m *api.Maintenance) api.Obstacle {
 		return s.recoveryObstacle(m)
 	case m.Phase == api.MaintenanceReady:
 		return api.Obstacle{}
+	case boot != nil && !boot.Rebooting && s.runningHost(m) != nil:
+		return cmp.Or(s.unacceptedRisk(m.NodeID), waitFor("the host to shut down"))
 	case boot != nil:
 		return waitFor("the host to shut down")
 	}
