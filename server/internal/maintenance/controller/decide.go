@@ -13,8 +13,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// minRecoveryTime is the least time that services and replicas get after a maintenance has ended.
-const minRecoveryTime = 5 * time.Minute
+// The time that services and replicas get after a maintenance has ended. Only a rolling reboot, whose
+// timeout is meant for that too, can exceed the maximum.
+const minRecoveryTime, maxRecoveryTime = 5 * time.Minute, api.DefaultMaintenanceTimeout
 
 // Planner answers what the scheduler would do.
 type Planner interface {
@@ -186,6 +187,9 @@ func (s *step) end(m *api.Maintenance) {
 	m.Phase = api.MaintenanceRecovering
 	if least := s.now.Add(minRecoveryTime); m.Until.Before(least) {
 		m.Until = least
+	}
+	if most := s.now.Add(maxRecoveryTime); m.Until.After(most) && s.runningHost(m) == nil {
+		m.Until = most
 	}
 }
 

@@ -486,3 +486,16 @@ func TestHostIsNotRebootedAfterTheLeaderHasFailed(t *testing.T) {
 		t.Errorf("rebooted %v after the server returned, want b", w.rebooted)
 	}
 }
+
+func TestLongTimeoutDoesNotOutlastTheReboot(t *testing.T) {
+	w := newTestCluster(t)
+	w.run("db", b)
+	w.Must(w.request(func(s *step) error {
+		return s.requestMaintenance(b, api.MaintenanceRequest{Timeout: api.MaxMaintenanceTimeout}, nil)
+	}))
+	w.powerOn(b, time.Minute)
+	w.settle(api.DefaultMaintenanceTimeout - time.Second)
+	w.expect(`b recovering (job "db" to become healthy)`)
+	w.settle(time.Second)
+	w.expect("")
+}
