@@ -150,10 +150,18 @@ func (s *step) mayBeOff(id cluster.ID) bool {
 	return m != nil && m.Phase != api.MaintenanceRecovering
 }
 
+// hasDeparted reports whether the node has left the cluster, or was purged while it was down. A server
+// that autopilot has dropped from Raft has not, because it can return.
+func (s *step) hasDeparted(id cluster.ID) bool {
+	member := s.members[id]
+	canReturn := member.Server && !member.Left && member.State != cluster.MemberLeft
+	return s.sn.Node(id) == nil && s.server(id) == nil && s.isDown(id) && !canReturn
+}
+
 // advance updates a record, and reports whether it is still needed.
 func (s *step) advance(m *api.Maintenance) (keep bool) {
 	switch boot := s.boots[m.NodeID]; {
-	case s.removed(m.NodeID):
+	case s.removed(m.NodeID), s.hasDeparted(m.NodeID):
 		s.finishHost(m, fmt.Sprintf("node %s was removed from the cluster", m.Node))
 		return false
 	case m.Phase == api.MaintenanceRecovering:

@@ -499,3 +499,26 @@ func TestLongTimeoutDoesNotOutlastTheReboot(t *testing.T) {
 	w.settle(time.Second)
 	w.expect("")
 }
+
+func TestNodeThatLeftOrWasPurgedLeavesNoRecord(t *testing.T) {
+	w := newTestCluster(t)
+	w.voters = []cluster.ID{a}
+	w.Must(w.maintain(b, false))
+	w.powerOff(b)
+	w.expect("b ready")
+	w.Commit(&state.DeleteNode{ID: b})
+	w.settle(0)
+	w.expect("")
+}
+
+func TestServerThatAutopilotHasDroppedStaysInMaintenance(t *testing.T) {
+	w := newTestCluster(t)
+	w.Commit(&state.DeleteNode{ID: b}) // it has no client
+	w.Must(w.maintain(b, false))
+	w.voters = []cluster.ID{a, c}
+	o := w.observe()
+	o.members[b] = cluster.Member{State: cluster.MemberDead, Record: cluster.Record{Server: true}}
+	if decide(o).records.Of(b) == nil {
+		t.Error("the maintenance has ended, although the server can return")
+	}
+}
