@@ -177,6 +177,7 @@ func (s *step) advance(m *api.Maintenance) (keep bool) {
 	m.Waiting = s.obstacle(m)
 	switch overdue := !s.now.Before(m.Until); {
 	case m.Phase == api.MaintenanceRecovering && m.Waiting == api.Obstacle{}:
+		s.stopAwaiting(m)
 		s.trackDowntime(m)
 		s.finishHost(m, "")
 		return false
@@ -211,12 +212,17 @@ func (s *step) finishDraining(m *api.Maintenance) {
 	}
 }
 
-// expire ends the wait for the node. The evaluations replace the allocations that have waited for it.
-func (s *step) expire(m *api.Maintenance) {
-	if n := s.sn.Node(m.NodeID); n != nil && !n.Alive() && !m.Expired {
+// stopAwaiting ends the wait for the node. The evaluations replace the allocations that have waited for it.
+func (s *step) stopAwaiting(m *api.Maintenance) {
+	if n := s.sn.Node(m.NodeID); n != nil && s.isDown(n.ID) && !m.Expired {
 		s.commands = append(s.commands, &state.UpsertEvals{At: s.now.UnixNano(), Evals: s.nodeEvals(s.sn, n, s.now)})
 	}
 	m.Expired = true
+}
+
+// expire also fails the rolling reboot that the maintenance is part of.
+func (s *step) expire(m *api.Maintenance) {
+	s.stopAwaiting(m)
 	if s.runningHost(m) != nil {
 		s.finishHost(m, "node "+m.Node+map[api.MaintenancePhase]string{
 			api.MaintenanceDraining:   " could not be prepared in time",

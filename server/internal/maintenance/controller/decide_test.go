@@ -522,3 +522,16 @@ func TestServerThatAutopilotHasDroppedStaysInMaintenance(t *testing.T) {
 		t.Error("the maintenance has ended, although the server can return")
 	}
 }
+
+func TestAllocationsStopWaitingForANodeThatFailsAfterTheEnd(t *testing.T) {
+	w := newTestCluster(t)
+	w.Must(w.maintain(b, false))
+	w.lagging = b
+	w.Must(w.request(func(s *step) error { return s.requestEnd(b) }))
+	w.expect("b recovering (the server to catch up)")
+	w.evals = 0
+	w.powerOff(b)
+	if w.expect(""); w.evals != 1 {
+		t.Errorf("the node's jobs were evaluated %d times, want once", w.evals)
+	}
+}
