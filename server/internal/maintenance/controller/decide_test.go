@@ -535,3 +535,17 @@ func TestAllocationsStopWaitingForANodeThatFailsAfterTheEnd(t *testing.T) {
 		t.Errorf("the node's jobs were evaluated %d times, want once", w.evals)
 	}
 }
+
+func TestRestartedMaintenanceWaitsForNewServices(t *testing.T) {
+	w := newTestCluster(t)
+	w.run("db", b)
+	w.Must(w.maintain(b, false))
+	w.lagging = b
+	w.Must(w.request(func(s *step) error { return s.requestEnd(b) }))
+	w.Start(w.Submit("web", "abc"), b, cluster.ClientRunning)
+	w.Must(w.maintain(b, false))
+	w.expect(`b draining (job "web" to move)`)
+	if db := maintenance.Of(w.Snapshot(), b).Services[0]; len(db.Indexes) != 1 {
+		t.Errorf("the indexes of %s are %v, want one", db.Name, db.Indexes)
+	}
+}

@@ -58,6 +58,7 @@ func (s *step) startMaintenance(node cluster.ID, timeout time.Duration) *api.Mai
 		s.records.Nodes = append(s.records.Nodes, s.newMaintenance(node, timeout))
 	case m.Phase == api.MaintenanceRecovering: // the same services are still displaced
 		m.Phase, m.BootID, m.Rebooted, m.InReboot, m.Index = api.MaintenanceDraining, s.boots[node].ID, false, false, s.sn.Index()
+		s.addServices(m) // the node has accepted allocations meanwhile
 	}
 	m := s.records.Of(node)
 	m.Until, m.Expired = s.now.Add(timeout), false

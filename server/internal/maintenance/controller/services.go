@@ -20,7 +20,13 @@ func (s *step) newMaintenance(id cluster.ID, timeout time.Duration) api.Maintena
 	if n := s.sn.Node(id); n != nil {
 		m.WasIneligible = n.SchedulingEligibility == cluster.NodeIneligible
 	}
-	for a := range s.sn.AllocsByNode(id) {
+	s.addServices(&m)
+	return m
+}
+
+// addServices adds the allocations that are on the node now to the record.
+func (s *step) addServices(m *api.Maintenance) {
+	for a := range s.sn.AllocsByNode(m.NodeID) {
 		if a.Terminal() || a.Job.IsBatch() || a.Job.IsSystem() && m.WasIneligible { // those would not return
 			continue
 		}
@@ -29,11 +35,12 @@ func (s *step) newMaintenance(id cluster.ID, timeout time.Duration) api.Maintena
 			return compareGroups(s.ServiceDowntime, g)
 		})
 		if !found {
-			m.Services = slices.Insert(m.Services, at, api.MaintainedService{ServiceDowntime: group, Serving: s.countServing(&m, group)})
+			m.Services = slices.Insert(m.Services, at, api.MaintainedService{ServiceDowntime: group, Serving: s.countServing(m, group)})
 		}
-		m.Services[at].Indexes = append(m.Services[at].Indexes, a.Index)
+		if service := &m.Services[at]; !slices.Contains(service.Indexes, a.Index) {
+			service.Indexes = append(service.Indexes, a.Index)
+		}
 	}
-	return m
 }
 
 func compareGroups(a, b api.ServiceDowntime) int {
