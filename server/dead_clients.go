@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/maintenance"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/planner"
@@ -85,11 +86,11 @@ func (d downSince) expired(sn *state.Snapshot, timeout time.Duration, now time.T
 	return ids, next
 }
 
-// isDisposable reports whether a node that is down is only a client, has no data, and stores no image
-// that the ready nodes lack.
+// isDisposable reports whether a node that is down is only a client, is not expected back from a
+// maintenance, has no data, and stores no image that the ready nodes lack.
 func isDisposable(sn *state.Snapshot, id cluster.ID) bool {
 	member, _, err := readMeta[memberRecord](sn, metakey.MemberPrefix+id.String())
-	if err != nil || member != nil && member.Role != pki.RoleClient || mayHaveData(sn, sn.Node(id)) {
+	if err != nil || member != nil && member.Role != pki.RoleClient || maintenance.IsAwaited(sn, id) || mayHaveData(sn, sn.Node(id)) {
 		return false
 	}
 	isReadyCopy := func(h cluster.ImageHolder) bool {

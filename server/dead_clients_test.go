@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/maintenance"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
@@ -145,6 +146,18 @@ func TestDeadClientTimeoutOutlastsAReboot(t *testing.T) {
 		config.DeadClientTimeout = api.TextDuration(timeout)
 		if problem := autopilotConfigProblem(config); (problem == "") != valid {
 			t.Errorf("%v: problem %q, want valid = %t", timeout, problem, valid)
+		}
+	}
+}
+
+func TestClientIsNotDisposableUntilItsMaintenanceExpires(t *testing.T) {
+	store, apply := newStore(t)
+	apply(&state.RegisterNode{Node: newNode(nodeID, "one")})
+	for _, expired := range []bool{false, true} {
+		swaps, _ := maintenance.Swap(store.Snapshot(), &api.MaintenanceStatus{Nodes: []api.Maintenance{{NodeID: nodeID, Expired: expired}}})
+		apply(&state.SwapMeta{Swaps: swaps})
+		if got := isDisposable(store.Snapshot(), nodeID); got != expired {
+			t.Errorf("expired = %t: isDisposable = %t", expired, got)
 		}
 	}
 }
