@@ -194,7 +194,7 @@ func (p *planner) decideDrain(w *groupState, s *slot) bool {
 	case (w.phase == phaseFailed || w.phase == phaseHeld) && a.Job.CreateIndex == p.in.Job.CreateIndex:
 		next = next.withPreviousVersion()
 	default:
-		return false
+		return p.staysForMaintenance(a) // the update would be placed on another node
 	}
 	if s.failedReplacement != nil {
 		events, due := p.due(s.failedReplacement, reschedulePolicy(p.in.Job, w.group))

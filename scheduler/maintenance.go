@@ -4,8 +4,8 @@
 //
 //   - An allocation that fits nowhere else keeps running. It does not wait for capacity, and
 //     preempts nothing.
-//   - An allocation that would leave data behind does not move. While the node is down and awaited,
-//     it is unknown and keeps its slot.
+//   - An allocation that would leave data behind does not move, not even for an update. While the
+//     node is down and awaited, it is unknown and keeps its slot.
 //   - Afterwards, a rebalance that names the node moves the displaced allocations back.
 
 package scheduler
