@@ -32,10 +32,7 @@ func (p *planner) awaitsMaintenance(a *cluster.Allocation) bool {
 // finish a move that the drain has started. It returns nil otherwise, or if an evaluation is pending.
 // The input is as for Drain.
 func Return(in Input, node cluster.ID) *cluster.Evaluation {
-	pending := slices.ContainsFunc(in.Evals, func(e *cluster.Evaluation) bool {
-		return e.Status == cluster.EvalPending && e.TriggeredBy == cluster.TriggerRebalance
-	})
-	if in.Job == nil || in.Job.Stop || in.Job.Type != cluster.JobTypeService || pending || hasPendingEval(in) {
+	if in.Job == nil || in.Job.Stop || in.Job.Type != cluster.JobTypeService || hasPendingRebalance(in) || hasPendingEval(in) {
 		return nil
 	}
 	in.Eval = in.pendingEval(cluster.TriggerRebalance)

@@ -41,6 +41,9 @@ const (
 // rebalancedPrefix starts the description of an allocation that a rebalance stopped.
 const rebalancedPrefix = "rebalanced: "
 
+// unhealthyAfterMove is the description of a surge allocation whose move is abandoned.
+const unhealthyAfterMove = "unhealthy after being moved"
+
 // Move is an allocation that a rebalance moves to another node.
 type Move = cluster.Move
 
@@ -78,6 +81,17 @@ func (p *planner) isRebalance() bool {
 	return p.in.Eval.TriggeredBy == cluster.TriggerRebalance && p.in.Job.Type == cluster.JobTypeService
 }
 
+// isRebalancing reports whether this evaluation, or one that is pending, is a rebalance.
+func (p *planner) isRebalancing() bool {
+	return p.isRebalance() || hasPendingRebalance(p.in)
+}
+
+func hasPendingRebalance(in Input) bool {
+	return slices.ContainsFunc(in.Evals, func(e *cluster.Evaluation) bool {
+		return e.Status == cluster.EvalPending && e.TriggeredBy == cluster.TriggerRebalance
+	})
+}
+
 // rebalanceSkipReason returns why the group's allocations cannot be moved now, or "".
 func (p *planner) rebalanceSkipReason(w *groupState) string {
 	if why := w.group.PinnedReason(); why != "" {
@@ -107,7 +121,7 @@ func (p *planner) startRebalanceMoves(w *groupState) {
 	}
 	for i := range w.slots {
 		if s := &w.slots[i]; s.surge != nil && s.surge.Health == cluster.HealthUnhealthy && p.live(s.surge) && p.live(s.alloc) && p.current(s.alloc) {
-			p.stop(s.surge, "unhealthy after being moved")
+			p.stop(s.surge, unhealthyAfterMove)
 		}
 	}
 	if p.rebalanceSkipReason(w) != "" || len(w.unplaced) > 0 {

@@ -79,6 +79,8 @@ func (p *planner) decideSurge(w *groupState, s *slot) bool {
 		why = drainReason(p.drainingNode(next))
 	case w.phase == phaseFailed && !moves && (exists || awaits):
 		why = "the deployment failed before it started"
+	case moves && next.Health == cluster.HealthUnhealthy && p.drainingNode(old) == nil && !p.isRebalancing():
+		why = unhealthyAfterMove // its drain was canceled
 	}
 	if why != "" && (exists || awaits || p.yieldsSlot(next)) {
 		p.stop(next, why)

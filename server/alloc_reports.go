@@ -119,7 +119,8 @@ func (s *Server) collectReportBatch(first allocReport) []allocReport {
 
 // mergeReports returns one command for several reports. It adds an evaluation for every job with an
 // allocation that ended although it should run, an unknown allocation that reconnected, an
-// allocation that can now replace its predecessor, or one that others of its ordered group wait for.
+// allocation that can now replace its predecessor or is unhealthy after a move, or one that others of
+// its ordered group wait for.
 func mergeReports(snapshot *state.Snapshot, batch []allocReport, seed [16]byte, now time.Time) *state.ReportAllocs {
 	command := &state.ReportAllocs{At: now.UnixNano()}
 	lost := map[cluster.JobKey]bool{}
@@ -142,6 +143,8 @@ func mergeReports(snapshot *state.Snapshot, batch []allocReport, seed [16]byte, 
 				trigger = cluster.TriggerReconnect
 			case alloc.Role.Beside() && alloc.Health == cluster.HealthUnknown && update.Health == cluster.HealthHealthy:
 				trigger = cluster.TriggerDeploymentWatcher // it replaces the allocation that it runs alongside
+			case alloc.Role.Beside() && alloc.Health == cluster.HealthUnknown && update.Health == cluster.HealthUnhealthy &&
+				alloc.DeploymentID.IsZero(): // a move, whose drain may have been canceled
 			case !update.ClientStatus.Terminal():
 				continue
 			}

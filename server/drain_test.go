@@ -207,3 +207,33 @@ func TestForcedDrainCanIgnoreSystemJobs(t *testing.T) {
 		t.Errorf("the forced drain took %d plans, want 1", plans)
 	}
 }
+
+func TestCanceledDrainLeavesNoExtraAllocation(t *testing.T) {
+	t.Parallel()
+	for health, wantNode := range map[cluster.HealthStatus]cluster.ID{cluster.HealthHealthy: otherID, cluster.HealthUnhealthy: nodeID} {
+		l := startServer(t, t.TempDir())
+		addNode := func(id cluster.ID) {
+			node := nodeWithCapacity(id, 1000)
+			node.Drivers["docker"] = cluster.DriverState{Detected: true, Healthy: true}
+			l.must(l.Register(t.Context(), node))
+		}
+		addNode(nodeID)
+		l.startClients(nodeID)
+		job := newJob("web", 1, 100)
+		job.TaskGroups[0].Services, job.TaskGroups[0].Tasks[0].Driver = []cluster.Service{{Name: "web"}}, "docker"
+		l.register(job)
+		l.eventually("the deployment", func(sn *state.Snapshot) bool {
+			d := sn.LatestDeployment(job.Namespace, job.ID)
+			return d != nil && !d.Active()
+		})
+		addNode(otherID)
+		l.drain(nodeID, &cluster.DrainSpec{Deadline: time.Hour})
+		sn := l.eventually("a surge allocation", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 2 })
+		l.drain(nodeID, nil)
+		l.eventually("the evaluation of the cancellation", noPendingEvals)
+		l.must(l.Report(t.Context(), otherID, []cluster.AllocUpdate{{ID: allocsOnNode(sn, "web", otherID)[0].ID, ClientStatus: cluster.ClientRunning, Health: health}}))
+		if left := activeAllocs(l.eventually("the evaluation of the report", noPendingEvals), "web"); len(left) != 1 || left[0].NodeID != wantNode {
+			t.Errorf("health %v: %d allocations run, want one on node %s", health, len(left), wantNode)
+		}
+	}
+}

@@ -86,7 +86,7 @@ func (h *apiHandler) drainNode(r *request) (writeResult, error) {
 	default:
 		command.Event = drainEvent("Node drain strategy updated", now)
 	}
-	if req.DrainSpec == nil && req.MarkEligible {
+	if req.DrainSpec == nil && (req.MarkEligible || node.DrainStrategy != nil) {
 		command.Evals = server.EvalsForNode(snapshot, node, now)
 	}
 	return h.applyNodeCommand(r, command, command.Evals)

@@ -126,3 +126,14 @@ func TestDrainPreview(t *testing.T) {
 	}
 	w.expectError("GET", "/v1/node/00000000-0000-4000-8000-0000000000ff/drain", "", 404, "node not found")
 }
+
+func TestDrainThatIsCanceledWithoutEligibilityEvaluatesItsJobs(t *testing.T) {
+	w := newTestAPI(t)
+	w.populate("web")
+	if _, err := w.client.DrainNode(t.Context(), nodeID, api.NodeDrainRequest{DrainSpec: &cluster.DrainSpec{}}); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := w.client.DrainNode(t.Context(), nodeID, api.NodeDrainRequest{}); err != nil || len(out.EvalIDs) != 1 {
+		t.Errorf("got %+v, %v; want 1 evaluation", out, err)
+	}
+}
