@@ -52,6 +52,7 @@ type Networks struct {
 	clusterRange    cluster.AddressRange // the overlay range of the whole cluster
 	subnet          cluster.Subnet       // has both
 	lastHostNumber  uint32               // the most recently allocated
+	reservedUpTo    uint32               // the content of reservedFile; guarded by recordsMu
 	formerAddrs     []netip.Addr         // of the networks that a reboot has removed; other nodes may still send to them
 	records         map[cluster.ID]networkRecord
 	hostModified    bool // host sysctls or rules may have been changed
@@ -133,6 +134,9 @@ func Open(config Config) (*Networks, error) {
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open networks: %w", err)
+	}
+	if atomicfile.ReadJSON(n.statePath(reservedFile), &n.reservedUpTo) == nil {
+		n.lastHostNumber = n.reservedUpTo
 	}
 	switch err := atomicfile.ReadJSON(n.statePath(sysctlsFile), &n.changedSysctls); {
 	case err == nil:
@@ -265,10 +269,27 @@ func (n *Networks) writeFiles(r networkRecord) error {
 	if err := os.MkdirAll(n.config.Dir, 0o700); err != nil {
 		return err
 	}
+	if err := n.reserveHostNumbers(); err != nil {
+		return err
+	}
 	if err := saveJSON(n.statePath(r.Alloc.String()+".json"), r); err != nil {
 		return err
 	}
 	return ensureMountPoint(n.namespacePath(r))
+}
+
+// reserveHostNumbers saves where to continue after a reboot, since a power loss takes the latest records
+// with it. It skips ahead, so that few allocations wait for the disk. The caller holds recordsMu.
+func (n *Networks) reserveHostNumbers() error {
+	const ahead = 8
+	if n.lastHostNumber <= n.reservedUpTo && n.reservedUpTo <= n.lastHostNumber+ahead {
+		return nil
+	}
+	err := atomicfile.WriteJSON(n.statePath(reservedFile), n.lastHostNumber+ahead, atomicfile.SyncAll)
+	if err == nil {
+		n.reservedUpTo = n.lastHostNumber + ahead
+	}
+	return err
 }
 
 // checkPortsFreeLocked fails if a process listens on a specific node address that the NAT table is
@@ -421,6 +442,10 @@ func (n *Networks) leaveLocked(r networkRecord) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.records[r.Alloc] = r // so that Leave can be retried
 		return err
+	}
+	if len(others) == 0 {
+		n.reservedUpTo = 0
+		_ = n.changeFilesLocked(func() error { return os.Remove(n.statePath(reservedFile)) }) // harmless if it stays
 	}
 	n.wake()
 	return nil

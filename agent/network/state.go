@@ -16,6 +16,9 @@ import (
 // sysctlsFile records the host sysctls that were changed.
 const sysctlsFile = "settings.json"
 
+// reservedFile has the host number after which the next agent continues to allocate addresses.
+const reservedFile = "reserved.json"
+
 // loadRecords reads the records of previous agents. An unreadable file means that the host lost
 // power, and its networks with it.
 func loadRecords(dir string) (map[cluster.ID]networkRecord, error) {
@@ -41,7 +44,7 @@ func loadRecords(dir string) (map[cluster.ID]networkRecord, error) {
 }
 
 // saveJSON replaces a file atomically. It does not fsync, because the state that the file describes
-// does not survive a reboot either. After a power loss, Open therefore misses the last seconds' addresses.
+// does not survive a reboot either.
 func saveJSON(path string, value any) error {
 	return atomicfile.WriteJSON(path, value, atomicfile.NoSync)
 }
