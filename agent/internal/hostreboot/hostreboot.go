@@ -28,6 +28,8 @@ const (
 	systemctlTimeout = 20 * time.Second
 	// refusalTTL is how long the unit's properties are reused. The leader asks several times a second.
 	refusalTTL = 5 * time.Second
+	// shutdownDelay is how long the host may take to start its shutdown, as while an inhibitor delays it.
+	shutdownDelay = time.Minute
 )
 
 // Rebooter serves api.HostBootRead and api.HostReboot. It is safe for concurrent use.
@@ -38,7 +40,7 @@ type Rebooter struct {
 	systemctl func(args ...string) (string, error)
 
 	mu        sync.Mutex // guards what follows, and is held while systemctl runs
-	rebooting bool
+	rebootAt  time.Time  // when the host accepted the request to reboot, or zero
 	refusal   string
 	checkedAt time.Time
 }
@@ -52,7 +54,9 @@ func New(bootID string, supervisorPID int, logger *slog.Logger) *Rebooter {
 func systemctl(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), systemctlTimeout)
 	defer cancel()
-	output, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput()
+	cmd := exec.CommandContext(ctx, "systemctl", args...)
+	cmd.Env = append(os.Environ(), "SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT=1") // a soft reboot keeps the kernel and the boot ID
+	output, err := cmd.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("systemctl %s: %w: %s", args[0], err, strings.TrimSpace(string(output)))
 	}
@@ -77,28 +81,35 @@ func (r *Rebooter) boot() api.HostBoot {
 	defer r.mu.Unlock()
 	if time.Since(r.checkedAt) >= refusalTTL {
 		r.refusal, r.checkedAt = r.checkUnit(), time.Now()
+		if !r.rebootAt.IsZero() && time.Since(r.rebootAt) >= shutdownDelay && r.refusal == "" && !r.isStopping() {
+			r.logger.Warn("the host accepted the request to reboot, but has not started to shut down")
+			r.rebootAt = time.Time{}
+		}
 	}
-	return api.HostBoot{ID: r.bootID, Required: hosthealth.RebootRequired(os.DirFS("/")), Rebooting: r.rebooting, Refusal: r.refusal}
+	return api.HostBoot{ID: r.bootID, Required: hosthealth.RebootRequired(os.DirFS("/")), Rebooting: !r.rebootAt.IsZero(), Refusal: r.refusal}
 }
 
 // reboot does nothing if the host has rebooted since the caller read bootID, or is about to.
 func (r *Rebooter) reboot(bootID string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if bootID != r.bootID || r.rebooting {
+	if bootID != r.bootID || !r.rebootAt.IsZero() {
 		return nil
 	}
 	if refusal := r.checkUnit(); refusal != "" {
 		return cluster.Errorf(cluster.CodeRejected, "%s", refusal)
 	}
 	r.logger.Info("rebooting the host, as the leader has requested")
-	if _, err := r.systemctl("reboot"); err != nil {
-		if state, _ := r.systemctl("show", "--property=SystemState"); strings.TrimSpace(state) != "SystemState=stopping" {
-			return cluster.Errorf(cluster.CodeRejected, "%w", err)
-		}
+	if _, err := r.systemctl("reboot"); err != nil && !r.isStopping() {
+		return cluster.Errorf(cluster.CodeRejected, "%w", err)
 	}
-	r.rebooting = true
+	r.rebootAt = time.Now()
 	return nil
+}
+
+func (r *Rebooter) isStopping() bool {
+	state, _ := r.systemctl("show", "--property=SystemState")
+	return strings.TrimSpace(state) == "SystemState=stopping"
 }
 
 // checkUnit returns why this agent must not reboot the host, or "".

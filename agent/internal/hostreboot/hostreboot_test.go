@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -71,5 +73,20 @@ func TestFailedCommandCountsOnlyIfTheHostKeepsRunning(t *testing.T) {
 	systemd.state = "stopping"
 	if err := r.reboot("first"); err != nil || !r.boot().Rebooting {
 		t.Errorf("got %v, want the shutdown to count as the reboot", err)
+	}
+}
+
+func TestRebootThatDidNotHappenCanBeRepeated(t *testing.T) {
+	for state, want := range map[string]int{"running": 2, "stopping": 1} {
+		synctest.Test(t, func(t *testing.T) {
+			systemd := &fakeSystemd{unit: installed, state: state}
+			r := systemd.rebooter()
+			first := r.reboot("first")
+			time.Sleep(shutdownDelay)
+			rebooting := r.boot().Rebooting
+			if err := errors.Join(first, r.reboot("first")); err != nil || systemd.reboots != want || rebooting != (want == 1) {
+				t.Errorf("%s: error %v, rebooting %v and %d reboots, want %d", state, err, rebooting, systemd.reboots, want)
+			}
+		})
 	}
 }
