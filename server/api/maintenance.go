@@ -95,6 +95,8 @@ type Maintenance struct {
 	Rebooted      bool   `json:",omitempty"` // the host has reported another since
 	WasIneligible bool   `json:",omitempty"` // the node stays ineligible afterwards
 	Index         uint64 // of the last state that is known to precede the reboot
+	// Accepted has the IDs of the risks that were confirmed for a maintenance outside a rolling reboot.
+	Accepted []string `json:",omitempty"`
 }
 
 // Obstacle is what an operation waits for.

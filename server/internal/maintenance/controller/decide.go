@@ -214,7 +214,7 @@ func (s *step) finishDraining(m *api.Maintenance) {
 
 // stopAwaiting ends the wait for the node. The evaluations replace the allocations that have waited for it.
 func (s *step) stopAwaiting(m *api.Maintenance) {
-	if n := s.sn.Node(m.NodeID); n != nil && s.isDown(n.ID) && !m.Expired {
+	if n := s.sn.Node(m.NodeID); n != nil && (s.isDown(n.ID) || !n.Ready()) && !m.Expired {
 		s.commands = append(s.commands, &state.UpsertEvals{At: s.now.UnixNano(), Evals: s.nodeEvals(s.sn, n, s.now)})
 	}
 	m.Expired = true
@@ -223,12 +223,23 @@ func (s *step) stopAwaiting(m *api.Maintenance) {
 // expire also fails the rolling reboot that the maintenance is part of.
 func (s *step) expire(m *api.Maintenance) {
 	s.stopAwaiting(m)
-	if s.runningHost(m) != nil {
-		s.finishHost(m, "node "+m.Node+map[api.MaintenancePhase]string{
-			api.MaintenanceDraining:   " could not be prepared in time",
-			api.MaintenanceRebooting:  " did not return in time",
-			api.MaintenanceRecovering: " did not recover in time",
-		}[m.Phase])
-		s.records.Reboot.Waiting = m.Waiting
+	if s.runningHost(m) == nil {
+		return
 	}
+	failure := map[api.MaintenancePhase]string{
+		api.MaintenanceDraining:   " could not be prepared in time",
+		api.MaintenanceRebooting:  " did not return in time",
+		api.MaintenanceRecovering: " did not recover in time",
+	}[m.Phase]
+	if s.hasStayedUp(m) {
+		failure = " did not shut down in time"
+	}
+	s.finishHost(m, "node "+m.Node+failure)
+	s.records.Reboot.Waiting = m.Waiting
+}
+
+// hasStayedUp reports whether the host should reboot, but still responds from the same boot.
+func (s *step) hasStayedUp(m *api.Maintenance) bool {
+	boot := s.boots[m.NodeID]
+	return m.Phase == api.MaintenanceRebooting && boot != nil && boot.ID == m.BootID
 }

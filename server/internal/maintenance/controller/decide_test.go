@@ -549,3 +549,42 @@ func TestRestartedMaintenanceWaitsForNewServices(t *testing.T) {
 		t.Errorf("the indexes of %s are %v, want one", db.Name, db.Indexes)
 	}
 }
+
+func TestMaintenanceIsNotReadyWithARiskThatWasNotConfirmed(t *testing.T) {
+	w := newTestCluster(t)
+	w.run("db", b)
+	w.draining = true
+	w.Must(w.maintain(b, false))
+	w.draining, w.lagging = false, c
+	w.settle(time.Second)
+	w.expect("b draining (enough other servers to keep the quorum)")
+	w.expectError(w.maintain(b, false), "1 of 3 servers would work")
+	w.Must(w.maintain(b, true))
+	w.expect("b ready")
+	w.Must(w.maintain(b, false))
+
+	w.Must(w.request(func(s *step) error { return s.requestEnd(b) }))
+	w.expectError(w.maintain(b, false), "1 of 3 servers would work")
+}
+
+func TestHostThatStaysUpCausesNoDowntime(t *testing.T) {
+	for want, refusal := range map[string]error{"did not shut down in time": nil, "inhibited": errors.New("operation inhibited")} {
+		w := newTestCluster(t)
+		w.run("db", b)
+		w.refusal = refusal
+		w.Must(w.reboot(api.RebootRequest{Nodes: []cluster.ID{b}, Timeout: time.Minute}))
+		w.settle(time.Minute)
+		r := maintenance.Read(w.Snapshot()).Reboot
+		if db := r.Services[0]; !strings.Contains(r.Error, want) || db.Downtime != 0 || !db.DownSince.IsZero() {
+			t.Errorf("got the error %q and %+v, want %q and no downtime", r.Error, db, want)
+		}
+	}
+}
+
+func TestExpiryEvaluatesTheJobsOfAHostThatIsUp(t *testing.T) {
+	w := newTestCluster(t)
+	w.Must(w.maintain(b, false))
+	if w.settle(api.DefaultMaintenanceTimeout); w.evals != 1 {
+		t.Errorf("the node's jobs were evaluated %d times, want once", w.evals)
+	}
+}

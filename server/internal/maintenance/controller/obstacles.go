@@ -60,8 +60,11 @@ func (s *step) drainObstacle(m *api.Maintenance) api.Obstacle {
 			return waitForJob(job, "to move")
 		}
 	}
-	if obstacle := s.serviceObstacle(m); obstacle != (api.Obstacle{}) || !m.InReboot {
+	if obstacle := s.serviceObstacle(m); obstacle != (api.Obstacle{}) {
 		return obstacle
+	}
+	if !m.InReboot {
+		return firstRemedy(s.risksExcept(m.NodeID, m.Accepted))
 	}
 	if s.boots[m.NodeID] == nil {
 		return waitFor("the node's agent to respond")
@@ -195,11 +198,17 @@ func (s *step) risks(node cluster.ID) (all []risk) {
 }
 
 // unacceptedRisk returns the remedy of a risk that the rolling reboot was not started with, or zero.
-func (s *step) unacceptedRisk(node cluster.ID) (obstacle api.Obstacle) {
-	for _, r := range s.risks(node) {
-		if !slices.Contains(s.records.Reboot.Accepted, r.id) {
-			obstacle = cmp.Or(obstacle, r.remedy)
-		}
+func (s *step) unacceptedRisk(node cluster.ID) api.Obstacle {
+	return firstRemedy(s.risksExcept(node, s.records.Reboot.Accepted))
+}
+
+func (s *step) risksExcept(node cluster.ID, accepted []string) []risk {
+	return slices.DeleteFunc(s.risks(node), func(r risk) bool { return slices.Contains(accepted, r.id) })
+}
+
+func firstRemedy(risks []risk) api.Obstacle {
+	if len(risks) == 0 {
+		return api.Obstacle{}
 	}
-	return obstacle
+	return risks[0].remedy
 }

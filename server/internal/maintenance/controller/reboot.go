@@ -35,6 +35,9 @@ func (s *step) finishHost(m *api.Maintenance, failure string) {
 	if host == nil {
 		return
 	}
+	if s.hasStayedUp(m) {
+		s.discardAssumedDowntime(m)
+	}
 	r.Services, r.Until = addDowntime(r.Services, m.Services), s.now.Add(r.Timeout)
 	host.Status, host.Took = api.RebootComplete, s.now.Sub(m.StartedAt)
 	if failure != "" {

@@ -73,15 +73,21 @@ func (s *step) requestMaintenance(node cluster.ID, req api.MaintenanceRequest, u
 	if m := s.records.Of(node); m != nil && s.runningHost(m) != nil {
 		return rejected("node %s is being rebooted: follow that with `cluster node reboot -monitor`", m.Node)
 	}
-	if !s.mayBeOff(node) { // otherwise only the timeout changes
-		if err := s.checkAvailable(node, unreachable); err != nil {
-			return err
-		}
-		if risks := s.risks(node); len(risks) > 0 && !req.Force {
+	var accepted []string
+	if s.mayBeOff(node) {
+		accepted = s.records.Of(node).Accepted
+	} else if err := s.checkAvailable(node, unreachable); err != nil {
+		return err
+	}
+	if risks := s.risksExcept(node, accepted); !s.isDown(node) { // otherwise only the timeout changes
+		if len(risks) > 0 && !req.Force {
 			return confirmationError(risks)
 		}
+		for _, r := range risks {
+			accepted = append(accepted, r.id)
+		}
 	}
-	s.startMaintenance(node, req.Timeout)
+	s.startMaintenance(node, req.Timeout).Accepted = accepted
 	return nil
 }
 

@@ -103,6 +103,17 @@ func (s *step) trackDowntime(m *api.Maintenance) {
 	}
 }
 
+// discardAssumedDowntime corrects the services that count as down only because of the request to reboot.
+func (s *step) discardAssumedDowntime(m *api.Maintenance) {
+	running := *m
+	running.Phase, m.Services = api.MaintenanceReady, slices.Clone(m.Services)
+	for i := range m.Services {
+		if s.countServing(&running, m.Services[i].ServiceDowntime) > 0 {
+			m.Services[i].DownSince = time.Time{}
+		}
+	}
+}
+
 // addDowntime adds the downtime of a host's services to the totals.
 func addDowntime(totals []api.ServiceDowntime, services []api.MaintainedService) []api.ServiceDowntime {
 	for _, service := range services {
