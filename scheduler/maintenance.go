@@ -5,12 +5,13 @@
 //   - An allocation that fits nowhere else keeps running. It does not wait for capacity, and
 //     preempts nothing.
 //   - An allocation that would leave data behind does not move, not even for an update. While the
-//     node is down and awaited, it is unknown and keeps its slot.
+//     node is awaited, it keeps its slot, even if it ends or the node is down.
 //   - Afterwards, a rebalance that names the node moves the displaced allocations back.
 
 package scheduler
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
@@ -26,6 +27,13 @@ func (p *planner) staysForMaintenance(a *cluster.Allocation) bool {
 // awaitsMaintenance reports whether the allocation is not replaced while its node is down.
 func (p *planner) awaitsMaintenance(a *cluster.Allocation) bool {
 	return p.staysForMaintenance(a) && p.nodes[p.node(a.NodeID)].Awaited
+}
+
+// holdsSlot reports whether the slot's allocation has ended, and its replacement waits for the node
+// with its data to accept allocations again.
+func (p *planner) holdsSlot(s *slot) bool {
+	a := cmp.Or(s.alloc, s.former)
+	return a != nil && !p.live(a) && p.in.Job.Type == cluster.JobTypeService && p.awaitsMaintenance(a) && !p.nodes[p.node(a.NodeID)].Ready()
 }
 
 // Return returns a rebalance evaluation if that would move one of in.Displaced back to the node, or

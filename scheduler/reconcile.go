@@ -389,6 +389,7 @@ func (p *planner) decide(w *groupState, s *slot) {
 	a := s.alloc
 	s.failedReplacement = p.failedReplacement(a)
 	switch {
+	case p.holdsSlot(s):
 	case a == nil:
 		p.fill(w, s)
 	case p.revertsSlot(w, s):

@@ -20,6 +20,19 @@ func markMaintenance(snapshot *state.Snapshot, nodes []scheduler.Node) {
 	}
 }
 
+// maintainedJobs returns the jobs that ran on the node when its maintenance started. The replacement
+// of an allocation that has ended since may be waiting for the node.
+func maintainedJobs(snapshot *state.Snapshot, node cluster.ID) (jobs []*cluster.Job) {
+	if m := maintenance.Of(snapshot, node); m != nil {
+		for _, s := range m.Services {
+			if job := snapshot.Job(s.Namespace, s.JobID); job != nil {
+				jobs = append(jobs, job)
+			}
+		}
+	}
+	return jobs
+}
+
 // displacedBy returns scheduler.Input.Displaced for an evaluation.
 func displacedBy(snapshot *state.Snapshot, eval *cluster.Evaluation) map[string][]int32 {
 	if eval.TriggeredBy != cluster.TriggerRebalance {

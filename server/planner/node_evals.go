@@ -26,7 +26,7 @@ func EvalsForNode(snapshot *state.Snapshot, node *cluster.Node, now time.Time) [
 
 // affectedJobs returns the jobs to evaluate when the node comes or goes: jobs with allocations on
 // it (even if they are stopping or the job was purged), jobs whose only allocation was lost with
-// it, and all system jobs, which may now fit on it.
+// it or that wait for its maintenance, and all system jobs, which may now fit on it.
 func affectedJobs(snapshot *state.Snapshot, node cluster.ID) []*cluster.Job {
 	jobs := map[cluster.JobKey]*cluster.Job{}
 	for alloc := range snapshot.AllocsByNode(node) {
@@ -39,6 +39,9 @@ func affectedJobs(snapshot *state.Snapshot, node cluster.ID) []*cluster.Job {
 		if job := snapshot.Job(key.Namespace, key.ID); job != nil {
 			jobs[key] = job
 		}
+	}
+	for _, job := range maintainedJobs(snapshot, node) {
+		jobs[job.Key()] = job
 	}
 	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
 		if job.IsSystem() && !job.Stop {
