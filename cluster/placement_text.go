@@ -177,7 +177,8 @@ func (r PlacementReason) volumeNodeAdvice() string {
 	case r.NodeState == "":
 		return ""
 	case r.NodeState == UnavailableDraining:
-		return fmt.Sprintf(waiting+": cancel the drain with `cluster node drain -disable %s`", r.Node)
+		return fmt.Sprintf(waiting+": cancel the drain with `cluster node drain -disable %s`, "+
+			"or end a maintenance with `cluster node maintain -end %[1]s`", r.Node)
 	case r.NodeState == UnavailableRemoved:
 		return "that node was removed from the cluster: restore a backup (`cluster volume restore -h`)"
 	}

@@ -60,7 +60,8 @@ func runImpact(c *cli.Context, client *api.Client) error {
 	case err != nil:
 		return err
 	}
-	p := impactPrinter{out: c.Out, verbose: c.Bool("verbose")}
+	mayReadVolumes, mayErr := client.May(c.Ctx(), api.ReadVolume, cluster.AllNamespaces, "")
+	p := impactPrinter{out: c.Out, verbose: c.Bool("verbose"), volumesHidden: mayErr == nil && !mayReadVolumes}
 	switch {
 	case c.WantsStructured() && c.NArg() == 1:
 		err = c.PrintStructured(impacts[0])
@@ -71,7 +72,7 @@ func runImpact(c *cli.Context, client *api.Client) error {
 	default:
 		p.printOverview(impacts)
 	}
-	if may, mayErr := client.May(c.Ctx(), api.ReadVolume, cluster.AllNamespaces, ""); mayErr == nil && !may {
+	if p.volumesHidden {
 		c.Out.Warn("volumes are not shown, for lack of permission: it is unknown which data would be lost")
 	}
 	if err == nil && slices.ContainsFunc(impacts, func(n api.NodeImpact) bool { return n.Outage }) {
@@ -82,8 +83,9 @@ func runImpact(c *cli.Context, client *api.Client) error {
 
 // impactPrinter prints predictions.
 type impactPrinter struct {
-	out     *cli.Output
-	verbose bool
+	out           *cli.Output
+	verbose       bool
+	volumesHidden bool // the token may read none
 }
 
 // limit returns n, unless everything is to be printed.
@@ -120,7 +122,7 @@ func (p impactPrinter) printOverview(nodes []api.NodeImpact) {
 		n := &nodes[i]
 		count := func(o api.Outcome) string { return strconv.Itoa(len(impacttext.Services(n, o))) }
 		rows = append(rows, []string{n.Node, strconv.Itoa(impacttext.Stopped(n)), count(api.OutcomeDegraded), count(api.OutcomeFailsOver),
-			clusterVerdict(n.Quorum), clusterVerdict(n.Ingress), volumeCounts(n.Volumes)})
+			clusterVerdict(n.Quorum), clusterVerdict(n.Ingress), p.volumeCounts(n.Volumes)})
 	}
 	p.out.Line("")
 	p.table("", []string{"Lost Node", "Stay Down", "Degraded", "Fail Over", "Quorum", "Ingress", "Volumes Only There"}, rows)
@@ -176,7 +178,10 @@ func clusterVerdict(c *api.ClusterImpact) string {
 	return "kept"
 }
 
-func volumeCounts(volumes []api.VolumeImpact) string {
+func (p impactPrinter) volumeCounts(volumes []api.VolumeImpact) string {
+	if p.volumesHidden {
+		return "?"
+	}
 	if n := lists.Count(volumes, func(v api.VolumeImpact) bool { return v.BackedUpAt.IsZero() }); n > 0 {
 		return fmt.Sprintf("%d (%d without a backup)", len(volumes), n)
 	}

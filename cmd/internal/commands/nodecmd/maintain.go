@@ -35,7 +35,7 @@ func nodeMaintain(app *cli.App) *cli.Command {
 			"Exit status: 0 the node is ready or has recovered, 1 error, 2 the timeout has passed first.",
 		Example: "cluster node maintain db1 && ssh db1 reboot\ncluster node maintain -timeout 2h db1\ncluster node maintain -end db1",
 		Flags: []cli.Flag{
-			&cli.DurationFlag{Name: "timeout", Value: api.DefaultMaintenanceTimeout, Usage: "delay alerts and rebuilds for `DURATION` (default: 30m)"},
+			cli.TTLFlag("timeout", "delay alerts and rebuilds for `DURATION`, at most 7d (default: 30m)"),
 			&cli.BoolFlag{Name: "end", Usage: "end the maintenance without a reboot"},
 			acceptRiskFlag()},
 		RunWithClient: func(c *cli.Context, client *api.Client) error {
@@ -136,11 +136,12 @@ func endMaintenance(c *cli.Context, client *api.Client, node resolve.ClusterNode
 	return nil
 }
 
+// timeoutFlag returns zero for the servers' default.
 func timeoutFlag(c *cli.Context) (time.Duration, error) {
-	if timeout := c.Duration("timeout"); timeout > 0 {
+	if timeout := c.TTL("timeout"); timeout > 0 || !c.IsSet("timeout") {
 		return timeout, nil
 	}
-	return 0, fmt.Errorf("read flag -timeout %s: expected a positive duration", c.Duration("timeout"))
+	return 0, fmt.Errorf("read flag -timeout %s: expected a positive duration", c.TTL("timeout"))
 }
 
 // withConfirmation sends a request, and again with force if it has risks that the user accepts.

@@ -24,14 +24,13 @@ func nodeReboot(app *cli.App) *cli.Command {
 			"services and replicas have recovered. The reboot stops at the first host that does not return.\n" +
 			"At the end, the command lists each service's downtime.\n\n" +
 			"The servers carry out the reboot, so it continues if this command is interrupted or its host\n" +
-			"reboots. It needs the permission of `cluster upgrade`, and agents that run as cluster.service.\n\n" +
+			"reboots. It needs a management token, and agents that run as cluster.service.\n\n" +
 			"Exit status: 0 the reboot is complete, 1 error, 2 it has failed or was canceled.",
 		Example: "cluster node reboot -all\ncluster node reboot -all -if-required\ncluster node reboot web1 web2\ncluster node reboot -monitor",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "all", Usage: "reboot all hosts that are up"},
 			&cli.BoolFlag{Name: "if-required", Usage: "skip the hosts whose package manager does not ask for a reboot"},
-			&cli.DurationFlag{Name: "timeout", Value: api.DefaultRebootTimeout,
-				Usage: "stop if a host is not prepared, or not back, after `DURATION` (default: 15m)"},
+			cli.TTLFlag("timeout", "stop if a host is not prepared, or not back, after `DURATION` (default: 15m)"),
 			acceptRiskFlag(),
 			&cli.BoolFlag{Name: "monitor", Usage: "follow the reboot in progress, or show the result of the last one"},
 			&cli.BoolFlag{Name: "cancel", Usage: "reboot no further host, or dismiss a failed reboot"},
@@ -43,6 +42,8 @@ func nodeReboot(app *cli.App) *cli.Command {
 func runReboot(c *cli.Context, client *api.Client) error {
 	hasOptions := c.IsSet("if-required") || c.IsSet("timeout") || c.IsSet("yes")
 	switch modes := lists.Count([]bool{c.NArg() > 0, c.Bool("all"), c.Bool("monitor"), c.Bool("cancel")}, func(set bool) bool { return set }); {
+	case modes == 0 && hasOptions:
+		return errors.New("reboot hosts: name the nodes, or add -all")
 	case modes != 1:
 		return errors.New("reboot hosts: specify either nodes, -all, -monitor or -cancel")
 	case hasOptions && (c.Bool("monitor") || c.Bool("cancel")):
@@ -53,7 +54,8 @@ func runReboot(c *cli.Context, client *api.Client) error {
 		if err := client.CancelReboot(c.Ctx()); err != nil {
 			return explainMaintenanceError("cancel reboot", err)
 		}
-		c.Out.Line("The reboot is canceled. A host that is already rebooting stays in maintenance until it is back")
+		c.Out.Line("The reboot is canceled. A host that is already rebooting stays in maintenance until it is back,\n" +
+			"or until `cluster node maintain -end NODE`")
 		return nil
 	}
 	timeout, err := timeoutFlag(c)
@@ -161,6 +163,9 @@ func printRebootResult(o *cli.Output, r *api.Reboot) {
 		o.Line("The reboot has stopped: %s", termfmt.OneLine(r.Error))
 	default:
 		o.Line("The reboot has stopped: %s. It was waiting for %s: see `cluster problems`", termfmt.OneLine(r.Error), termfmt.OneLine(r.Waiting.Text))
+	}
+	if canceled := hostsWith(r, api.RebootCanceled); len(canceled) > 0 {
+		o.Line("In progress at that time: %s", strings.Join(canceled, ", "))
 	}
 	if len(left) > 0 {
 		o.Line("Not touched: %s", strings.Join(left, ", "))
