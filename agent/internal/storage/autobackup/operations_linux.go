@@ -5,6 +5,7 @@ package autobackup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"sync"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/diskio"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -212,13 +214,21 @@ func (o *Operations) latestState(id cluster.ID) *api.VolumeOperation {
 	return o.stateOf(op)
 }
 
+// requestedStartTimeout is how long a requested backup waits for a starting task, as during a restart.
+const requestedStartTimeout = 10 * time.Second
+
 // startBackup backs up a volume. It deletes no expired backups, so that a backup before a restore
 // cannot remove the one to restore. The schedule does that later.
 func (o *Operations) startBackup(env *operationEnv, v cluster.Volume, maxPause time.Duration) (*operation, error) {
 	now, plan := time.Now(), env.plan(env.ctx, v).forBackup(env.node, v)
 	plan.policy.MaxPause = cmp.Or(maxPause, plan.policy.MaxPause)
 	return o.start(v, api.VolumeOperation{Backup: plan.backupName(v, now), Started: now}, func(op *operation) (warning string, err error) {
-		return o.withGroup(v, plan, now, false, func(ticket *work.PauseTicket) error { return env.backUp(v, plan, now, ticket, op) })
+		for deadline := time.Now().Add(requestedStartTimeout); ; {
+			warning, err = o.withGroup(v, plan, now, false, func(ticket *work.PauseTicket) error { return env.backUp(v, plan, now, ticket, op) })
+			if !errors.Is(err, work.ErrTaskStarting) || time.Now().After(deadline) || !timeutil.Sleep(env.ctx, time.Second) {
+				return warning, err
+			}
+		}
 	})
 }
 

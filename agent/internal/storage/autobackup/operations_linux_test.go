@@ -2,6 +2,7 @@ package autobackup
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -30,6 +31,7 @@ type fakeVolumeStore struct {
 	volume   cluster.Volume
 	inUse    bool
 	slow     time.Duration // how long a backup takes
+	startsAt time.Time     // the volume's task is starting until then
 	restores int
 	reports  []cluster.VolumeBackup
 }
@@ -55,6 +57,9 @@ func (s *fakeVolumeStore) Volumes() []cluster.Volume { return []cluster.Volume{s
 func (s *fakeVolumeStore) Volume(cluster.ID) (cluster.Volume, error) { return s.volume, nil }
 
 func (s *fakeVolumeStore) ArchiveVolume(ctx context.Context, v cluster.Volume, to io.Writer, _ work.BackupOptions) error {
+	if time.Now().Before(s.startsAt) {
+		return work.ErrTaskStarting
+	}
 	<-time.After(s.slow)
 	_, err := volume.WriteBackup(ctx, to, v.HostPath, v)
 	return err
@@ -204,4 +209,20 @@ func TestAgentStopsWithoutABlockedRestore(t *testing.T) {
 			t.Errorf("stopped after %v (%v), want %v", time.Since(start), err, restoreStopTimeout)
 		}
 	})
+}
+
+func TestRequestedBackupWaitsBrieflyForAStartingTask(t *testing.T) {
+	for startup, want := range map[time.Duration]int{3 * time.Second: 1, time.Hour: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newFakeVolumeStore(t, config.VolumeBackup{To: t.TempDir(), Interval: time.Hour, Keep: 1})
+			s.startsAt = time.Now().Add(startup)
+			op, err := s.runner.requests.startBackup(s.runner.requests.env, s.volume, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if <-op.done; len(s.reports) != want || errors.Is(op.err, work.ErrTaskStarting) != (want == 0) {
+				t.Errorf("a start of %v: got the error %v and %d backups, want %d", startup, op.err, len(s.reports), want)
+			}
+		})
+	}
 }
