@@ -5,10 +5,12 @@ package kube
 import (
 	"encoding/base64"
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project/kube/manifest"
 	"github.com/cluster/cluster/internal/text/lazy"
 )
 
@@ -17,7 +19,7 @@ var dataKey = lazy.Regexp(`^[-._a-zA-Z0-9]{1,253}$`)
 // readData never quotes a value.
 func (t *translator) readData(root field) {
 	data, encoded := map[string]string{}, root.get("data")
-	if root.ignore("immutable"); root.object.Kind == ConfigMap {
+	if root.get("immutable").bool(); root.object.Kind == ConfigMap {
 		for _, entry := range encoded.entries() {
 			data[checkedKey(entry)] = entry.str()
 		}
@@ -33,6 +35,15 @@ func (t *translator) readData(root field) {
 		data[checkedKey(entry)] = string(value)
 	}
 	t.data[root.object.Ref] = data
+}
+
+// isImmutable reports whether the object is a ConfigMap or Secret whose data must not change.
+func (o *Object) isImmutable() bool {
+	return (o.Kind == ConfigMap || o.Kind == Secret) && newReader().root(o).get("immutable").bool()
+}
+
+func sameData(a, b *manifest.Node) bool {
+	return maps.Equal(a.Strings("data"), b.Strings("data")) && maps.Equal(a.Strings("binaryData"), b.Strings("binaryData"))
 }
 
 func checkedKey(entry field) string {

@@ -119,6 +119,11 @@ func (m *Merged) apply(old *Object, o Object, options MergeOptions) Change {
 			o.Root = o.Root.Clone()
 			change.KeptKeys = keepValues(o.Root, old.Root)
 		}
+		if old.isImmutable() && !(o.isImmutable() && sameData(o.Root, old.Root)) {
+			m.Problems = append(m.Problems, Problem{Severity: Invalid, Position: o.Position(o.Root.Line), Key: o.Ref.String(), Text: fmt.Sprintf(
+				"it is immutable, so its data and that setting cannot change: give the new version another name, or first run `cluster kube delete%s %s`",
+				(&Source{Namespace: o.Namespace}).namespaceFlag(), o.Ref)})
+		}
 		if change.Action = Unchanged; !o.SameContent(old) {
 			change.Action, o.Accepted, o.Started = Configured, false, false
 		}

@@ -139,3 +139,30 @@ func TestHooks(t *testing.T) {
 	expect(hooks+web("", "args: [fixed]"), "|", true)
 	expect(hooks+web("", "args: [new]"), "a|d", true)
 }
+
+func TestImmutableDataCannotChange(t *testing.T) {
+	const frozen = "immutable: true, data: {a: Yg==}"
+	for _, kind := range []Kind{ConfigMap, Secret} {
+		for _, c := range []struct {
+			before, after string
+			refused       bool
+		}{
+			{frozen, frozen, false},
+			{frozen, frozen + ", binaryData: {}", false},
+			{"immutable: false, data: {a: Yw==}", frozen, false},
+			{frozen, "immutable: true, data: {a: Yw==}", true},
+			{frozen, frozen + ", binaryData: {b: Yw==}", true},
+			{frozen, "data: {a: Yg==}", true},
+			{"immutable: yes", frozen, true},
+		} {
+			h := &history{T: t}
+			h.apply(obj(kind, "a", c.before), MergeOptions{})
+			if _, got := h.apply(obj(kind, "a", c.after), MergeOptions{}); strings.Contains(got, "`cluster kube delete "+kind.Lower()+"/a`") != c.refused {
+				t.Errorf("from {%s} to {%s}: got %q, want refused = %t", c.before, c.after, got, c.refused)
+			}
+		}
+	}
+	h := &history{T: t}
+	h.apply(chartHeader+obj(Secret, "a", frozen), MergeOptions{})
+	h.expect(chartHeader+obj(Secret, "a", "immutable: true, data: {a: Yw==}"), MergeOptions{}, "secret/a unchanged [a]")
+}
