@@ -10,6 +10,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli/clitest"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/internal/project/kube/manifest"
 	"github.com/cluster/cluster/server/api"
 )
@@ -85,5 +87,35 @@ func TestWatchPrintsOnlyChanges(t *testing.T) {
 	s.Context = ctx
 	if out, _ := s.Run("kube", "get", "pvc", "-w", "-o", "name"); out != "persistentvolumeclaim/v1\n\npersistentvolumeclaim/v2\n" {
 		t.Errorf("got %q", out)
+	}
+}
+
+func TestPlanSaysWhatScalingDoesToPods(t *testing.T) {
+	for count, want := range map[int]string{0: "all pods stop", 1: "the number of pods changes", 2: "the pods keep running"} {
+		job := func(count int) *cluster.Job {
+			return &cluster.Job{TaskGroups: []cluster.TaskGroup{{Name: "web", Count: count}}}
+		}
+		step := project.JobStep{Action: project.ActionUpdate, Type: cluster.JobTypeService, Groups: []project.GroupChange{{Count: count}},
+			Diff: cluster.Diff(job(2), job(count), true)}
+		if got := jobRow(step, kubedeploy.Workloads)[3]; !strings.HasPrefix(got, want) {
+			t.Errorf("from 2 pods to %d: got %q, want %q", count, got, want)
+		}
+	}
+}
+
+func TestMissingNamespaceIsPlanned(t *testing.T) {
+	s := sessionWithVolume(t, func() string { return "data" })
+	s.Fake.Handlers[api.NamespaceRead] = func(string, url.Values, []byte) (any, error) {
+		return nil, cluster.Errorf(cluster.CodeNotFound, "not found")
+	}
+	s.Fake.Handlers[api.JobFeaturesRead] = func(_ string, q url.Values, _ []byte) (any, error) {
+		if q.Get("namespace") == "shop" {
+			return nil, cluster.Errorf(cluster.CodeRejected, "nonexistent namespace")
+		}
+		return api.JobFeatures{ServerLevel: 2}, nil
+	}
+	s.Stdin = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}"
+	if out, status := s.Run("kube", "apply", "-n", "shop", "-f", "-", "--dry-run"); status != 0 || !strings.Contains(out, "configmap/a created") {
+		t.Errorf("got status %d and\n%s", status, out)
 	}
 }

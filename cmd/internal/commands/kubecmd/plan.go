@@ -119,6 +119,10 @@ func jobRow(j project.JobStep, stage kubedeploy.Stage) []string {
 	case j.Restart.Cause == project.RestartFailed || j.Restart.Cause == project.RestartUpdateFailed:
 		note = "its last run or update has failed"
 	case j.Action != project.ActionUpdate || j.Type == cluster.JobTypeBatch:
+	case g.Count == 0 && j.Type != cluster.JobTypeSystem:
+		note = "all pods stop"
+	case !g.Replaced && countChanges(j.Diff):
+		note = "the number of pods changes; the others keep running"
 	case !g.Replaced:
 		note = "the pods keep running"
 	case g.StopFirst:
@@ -134,6 +138,12 @@ func jobRow(j project.JobStep, stage kubedeploy.Stage) []string {
 		nodes = termfmt.Plural(len(j.Nodes), "node")
 	}
 	return []string{string(j.Action), count, nodes, note}
+}
+
+// countChanges reports whether a workload's job gets another count. diff can be nil.
+func countChanges(diff *cluster.JobDiff) bool {
+	return diff != nil && len(diff.TaskGroups) > 0 &&
+		slices.ContainsFunc(diff.TaskGroups[0].Fields, func(f cluster.FieldDiff) bool { return f.Name == "Count" && f.Old != f.New })
 }
 
 func newVolumeNote(v project.VolumeStep) string {

@@ -96,6 +96,9 @@ func (d *Deployer) Plan(ctx context.Context, r Request) (*Plan, error) {
 func (d *Deployer) checkServers(ctx context.Context) error {
 	const neededLevel = 2
 	features, _, err := d.Client.JobFeatures(ctx, api.Query{})
+	if cluster.CodeOf(err) == cluster.CodeRejected { // the client's namespace has yet to be created
+		features, _, err = d.Client.JobFeatures(ctx, api.Query{Namespace: cluster.DefaultNamespace})
+	}
 	switch code := cluster.CodeOf(err); {
 	case err == nil && features.ServerLevel < neededLevel, code == cluster.CodeNotFound:
 		return cluster.Errorf(cluster.CodeRejected, "apply manifests: a server of this cluster is too old for Kubernetes workloads: upgrade all agents first")
