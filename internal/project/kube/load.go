@@ -263,6 +263,9 @@ func (l *loader) skip(d manifest.Document) {
 	switch {
 	case kind == "Role" || kind == "ClusterRole":
 		return
+	case isHelmRelease(d.Root):
+		l.refuseHelmRelease(d)
+		return
 	case kind == "RoleBinding" || kind == "ClusterRoleBinding":
 		if l.grantsRules(d.Root.Get("roleRef")) {
 			l.report(d, Warning, "it grants access to the Kubernetes API, which does not exist here: turn off the features of the application that use it")

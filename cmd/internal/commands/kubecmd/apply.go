@@ -43,7 +43,7 @@ func kubeApply(app *cli.App) *cli.Command {
 		Long: "Shows the plan, and updates the workloads that the objects affect. Other objects stay as they are,\n" +
 			"and the manifests can refer to them. Nothing starts if a workload cannot run.\n\n" +
 			"Exit status: 0 success, 1 error, 2 a workload failed, 130 interrupted (started workloads continue).",
-		Example: "cluster kube apply -f k8s/\nhelm template shop ./chart | cluster kube apply -p shop -f -\n" +
+		Example: "cluster kube apply -f k8s/\ncluster kube apply -p shop -k overlays/prod\ncluster kube apply -p shop --chart ./chart --values prod.yaml\n" +
 			"cluster kube apply -n shop -f k8s/ --prune --storage-class longhorn=replicated",
 		Flags: planFlags(append(waitFlags(), &cli.BoolFlag{Name: "dry-run", Usage: "show the plan with the changes to each job, and change nothing"})...),
 		Run: func(c *cli.Context) error {
@@ -67,7 +67,7 @@ func kubeDiff(app *cli.App) *cli.Command {
 	return newCommand(app, cli.Spec{
 		Name: "diff", Short: "show what applying manifests would change",
 		Long:    "Secret values are never shown.\n\nExit status, as in kubectl: 0 no changes, 1 changes, 2 error.",
-		Example: "cluster kube diff -f k8s/\nkustomize build prod | cluster kube diff -p shop --prune -f -",
+		Example: "cluster kube diff -f k8s/\ncluster kube diff -p shop --prune -k overlays/prod",
 		Flags:   planFlags(),
 		Run: func(c *cli.Context) error {
 			const hasChanges, failed = 1, 2

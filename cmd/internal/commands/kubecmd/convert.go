@@ -24,7 +24,7 @@ func kubeConvert(app *cli.App) *cli.Command {
 		Long: "Needs no agent. The job files contain no secret values. The command prints the commands that\n" +
 			"store those, create the volumes and run the jobs. Without --output, it prints the jobs, and\n" +
 			"those commands go to standard error.",
-		Example: "cluster kube convert -f k8s/ -o jobs/\nhelm template shop ./chart | cluster kube convert -f -",
+		Example: "cluster kube convert -f k8s/ -o jobs/\ncluster kube convert -p shop --chart ./chart",
 		Flags: translationFlags(
 			&cli.StringFlag{Name: "namespace", Usage: "use `NAMESPACE` for the objects that name none"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write NAME" + project.JobFileSuffix + " files into `DIR`"},

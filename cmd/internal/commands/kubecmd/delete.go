@@ -72,9 +72,9 @@ func runDelete(c *cli.Context) error {
 // selections returns at least one selection, and the selected pods that a workload replaces.
 func (s *session) selections() (all []kubedeploy.Selection, pods []kubedeploy.Pod, err error) {
 	name := s.String("project")
-	if s.IsSet("filename") || s.IsSet("kustomize") {
+	if slices.ContainsFunc(append([]string{"filename", "kustomize", "chart"}, helmFlags...), s.IsSet) {
 		if s.NArg() > 0 {
-			return nil, nil, errors.New("select objects: use either -f or arguments")
+			return nil, nil, errors.New("select objects: use either arguments, or -f, -k or --chart")
 		}
 		r, err := s.request()
 		for _, namespace := range slices.Sorted(maps.Keys(r.Objects)) {

@@ -25,7 +25,7 @@ import (
 
 // Command returns `cluster kube`.
 func Command(app *cli.App) *cli.Command {
-	return cli.ParentCommand(cli.KubeCommandName, "run Kubernetes manifests and rendered Helm charts",
+	return cli.ParentCommand(cli.KubeCommandName, "run Kubernetes manifests, Helm charts and kustomizations",
 		kubeApply(app), kubeDiff(app), kubeGet(app), kubeLogs(app), kubeExec(app), kubeDelete(app), kubeCreate(app), kubeConvert(app),
 		replacedCommand(app, "describe", "`cluster job why NAME` explains a workload's state, and `cluster kube get KIND/NAME -o yaml` prints an object"),
 		replacedCommand(app, "rollout", "`cluster kube apply` waits for a rollout; see also `cluster job status`, `cluster job restart` and `cluster job revert`"),
@@ -55,11 +55,10 @@ func selectorFlag() cli.Flag {
 }
 
 func fileFlags() []cli.Flag {
-	return []cli.Flag{
+	return append([]cli.Flag{
 		&cli.StringSliceFlag{Name: "filename", Aliases: []string{"f"}, KeepSpace: true, Usage: "read manifests from `FILE|DIR|-` (repeatable)"},
 		&cli.BoolFlag{Name: "recursive", Aliases: []string{"R"}, Usage: "also read the subdirectories"},
-		&cli.StringFlag{Name: "kustomize", Aliases: []string{"k"}, Hidden: true, Usage: "prints the command that renders `DIR`"},
-	}
+	}, renderFlags()...)
 }
 
 // translationFlags returns the flags of the commands that translate manifests, and more.
@@ -153,27 +152,44 @@ func (s *session) selector() (labelselector.Selector, error) {
 	return selector, nil
 }
 
-// readDocuments reads the manifests that the flags name.
-func (s *session) readDocuments() ([]manifest.Document, error) {
-	if dir := s.String("kustomize"); dir != "" {
-		return nil, fmt.Errorf("read manifests: Kustomize is not built in: run `kustomize build %s | cluster kube %s -f -`", cli.ShellQuote(dir), s.Command.Name)
+// sourceNames returns what -f, -k or --chart name.
+func (s *session) sourceNames() []string {
+	if name := cmp.Or(s.String("kustomize"), s.String("chart")); name != "" {
+		return []string{name}
 	}
-	names := s.StringSlice("filename")
-	if len(names) == 0 {
-		return nil, errors.New("read manifests: specify a file, a directory or - with -f")
+	return s.StringSlice("filename")
+}
+
+// readSource adds the manifests of one of sourceNames.
+func (s *session) readSource(reader *manifest.Reader, name, namespace string) (err error) {
+	var rendered []byte
+	switch {
+	case s.String("kustomize") != "":
+		rendered, err = s.renderKustomization(name)
+	case s.String("chart") != "":
+		rendered, err = s.renderChart(name, namespace)
+	case name == "-":
+		return reader.AddStream("stdin", s.Stdin())
+	case cli.IsURL(name):
+		return fmt.Errorf("read manifests: -f takes no URL: run `curl -fsSL %s | cluster kube %s -f -`", cli.ShellQuote(name), s.Command.Name)
+	default:
+		return reader.AddPath(name, s.Bool("recursive"))
+	}
+	if err != nil {
+		return err
+	}
+	return reader.Add("rendered", rendered)
+}
+
+// readDocuments reads the manifests that the flags name. A chart is rendered for the namespace.
+func (s *session) readDocuments(namespace string) ([]manifest.Document, error) {
+	if err := s.checkSourceFlags(); err != nil {
+		return nil, fmt.Errorf("read manifests: %w", err)
 	}
 	var reader manifest.Reader
+	names := s.sourceNames()
 	for _, name := range names {
-		var err error
-		switch {
-		case name == "-":
-			err = reader.AddStream("stdin", s.Stdin())
-		case cli.IsURL(name):
-			err = fmt.Errorf("read manifests: -f takes no URL: run `curl -fsSL %s | cluster kube %s -f -`", cli.ShellQuote(name), s.Command.Name)
-		default:
-			err = reader.AddPath(name, s.Bool("recursive"))
-		}
-		if err != nil {
+		if err := s.readSource(&reader, name, namespace); err != nil {
 			return nil, err
 		}
 	}
@@ -194,11 +210,11 @@ func (s *session) request() (r kubedeploy.Request, err error) {
 	if err != nil {
 		return r, err
 	}
-	documents, err := s.readDocuments()
+	documents, err := s.readDocuments(namespace)
 	if err != nil {
 		return r, err
 	}
-	r.Objects, r.Problems = kube.Load(documents, namespace, s.IsSet("namespace"))
+	r.Objects, r.Problems = kube.Load(documents, namespace, s.IsSet("namespace") && s.String("chart") == "") // as in Helm
 	r.MergeOptions = kube.MergeOptions{Project: s.String("project"), OwnProject: s.String("project") != "", Origin: s.origin(), Accept: s.Bool(kube.AcceptFlag)}
 	if r.Project = cmp.Or(r.Project, defaultProject(r.Origin, documents)); !projectName().MatchString(r.Project) {
 		return r, fmt.Errorf("read flag --project %q: use up to 53 lowercase letters, digits, dashes and underscores", cli.TruncateInput(r.Project))
@@ -218,17 +234,18 @@ func (s *session) request() (r kubedeploy.Request, err error) {
 	return r, nil
 }
 
-// origin returns the directory of the first manifest, or "" for a stream.
+// origin returns the directory of the first manifest, the kustomization or the chart. It is "" for a stream,
+// an archive and a remote source.
 func (s *session) origin() string {
-	name := s.StringSlice("filename")[0]
-	path, err := filepath.Abs(name)
-	if name == "-" || err != nil || strings.HasPrefix(filepath.ToSlash(path), "/dev/") {
-		return ""
-	}
-	if isDirectory(path) {
+	name := s.sourceNames()[0]
+	switch path, err := filepath.Abs(name); {
+	case name == "-" || err != nil || strings.HasPrefix(filepath.ToSlash(path), "/dev/"):
+	case isDirectory(path):
 		return path
+	case s.IsSet("filename"):
+		return filepath.Dir(path)
 	}
-	return filepath.Dir(path)
+	return ""
 }
 
 var (

@@ -115,7 +115,9 @@ func TestEmptyOrBrokenSourceIsRejected(t *testing.T) {
 func TestUnsupportedLayoutsAreExplained(t *testing.T) {
 	expectRejected(t, ":0: directory app has files of several formats…", "app/compose.yaml", web, "app/a.yaml", configMap)
 	expectRejected(t, ":0: app is a Helm chart: render it with `helm template NAME app`, and commit…", "app/Chart.yaml", "apiVersion: v2\n")
-	expectRejected(t, ":0: app has a kustomization…and commit", "app/kustomization.yaml", "namePrefix: a\n")
+	expectRejected(t, ":0: app has a kustomization…`kustomize build app`, and commit", "app/kustomization.yaml", "namePrefix: a\n")
+	expectRejected(t, "app/a.yaml:1: no controller…render its chart with `helm template a wiki --version 1.0`, and commit", "app/a.yaml",
+		"apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: a}\nspec: {chart: wiki, version: '1.0'}\n")
 	expectRejected(t, `app/a.yaml:1: it is for namespace "other"…`, "app/a.yaml", strings.Replace(configMap, "name: a", "name: a, namespace: other", 1))
 }
 

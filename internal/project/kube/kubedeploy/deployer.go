@@ -152,6 +152,16 @@ func (d *Deployer) open(ctx context.Context, name string) (n *Namespace, stored 
 	return n, stored, d.readFacts(ctx, n)
 }
 
+// IsInstalled reports whether a project has a stored workload other than a hook, so that applying its chart
+// is an upgrade.
+func (d *Deployer) IsInstalled(ctx context.Context, namespace, project string) (bool, error) {
+	stored, err := NewStore(d.Client, namespace).List(ctx, slices.DeleteFunc(kube.Kinds(), func(k kube.Kind) bool { return !k.IsWorkload() })...)
+	if cluster.CodeOf(err) == cluster.CodeRejected { // the namespace does not exist
+		return false, nil
+	}
+	return slices.ContainsFunc(stored, func(o *kube.Object) bool { return o.Project == project && !o.IsHook() }), err
+}
+
 func (d *Deployer) readFacts(ctx context.Context, n *Namespace) error {
 	q := api.Query{Namespace: n.Name}
 	facts := kube.Cluster{Volumes: map[string]bool{}, Counts: map[string]int{}, NamespaceLabels: n.source.Cluster.NamespaceLabels}

@@ -45,7 +45,7 @@ func (r *Reader) AddPath(path string, recursive bool) error {
 const chartFile = "Chart.yaml"
 
 func errChart(path string) error {
-	return cluster.Errorf(cluster.CodeInvalid, "%s is a Helm chart: render it with `%s`", path, helmCommand(path))
+	return cluster.Errorf(cluster.CodeInvalid, "%s is a Helm chart: apply it with `%s`", path, helmCommand(path))
 }
 
 func isManifestFile(entry os.DirEntry) bool {
@@ -65,7 +65,7 @@ func (r *Reader) addDirectory(dir string, recursive bool) error {
 			return errChart(dir)
 		case slices.Contains([]string{"kustomization.yaml", "kustomization.yml", "Kustomization"}, name):
 			if !onlyListsFiles(path, entries) {
-				return cluster.Errorf(cluster.CodeInvalid, "%s has a kustomization: render it with `%s`", dir, kustomizeCommand(dir))
+				return cluster.Errorf(cluster.CodeInvalid, "%s has a kustomization: apply it with `%s`", dir, kustomizeCommand(dir))
 			}
 		case isManifestFile(entry), entry.IsDir() && recursive && !strings.HasPrefix(name, "."):
 			paths = append(paths, path)

@@ -66,7 +66,7 @@ func (r *Reader) Add(file string, content []byte) error {
 	documents, err := p.documents(text)
 	if err != nil {
 		if at := templateAction().FindIndex(text); at != nil {
-			return p.errorf(1+bytes.Count(text[:at[0]], []byte("\n")), "this is a template of a Helm chart: render the chart with `%s`", helmCommand("CHART"))
+			return p.errorf(1+bytes.Count(text[:at[0]], []byte("\n")), "this is a template of a Helm chart: apply its chart with `%s`", helmCommand("CHART"))
 		}
 		return err
 	}
@@ -120,7 +120,7 @@ func (p parser) addObject(n *Node, fromChart bool) error {
 	case kind == "" && fromChart && n.Get("Pulled") != nil: // Helm's note about a chart from a registry
 		return nil
 	case kind == "Kustomization" && strings.HasPrefix(n.Str("apiVersion"), "kustomize.config.k8s.io/"), kind == "" && n.Get("resources") != nil:
-		return p.errorf(n.Line, "this is a kustomization: render it with `%s`", kustomizeCommand("DIRECTORY"))
+		return p.errorf(n.Line, "this is a kustomization: apply it with `%s`", kustomizeCommand("DIRECTORY"))
 	case kind == "" || n.Str("apiVersion") == "":
 		return p.errorf(n.Line, "this is not a Kubernetes object, because it lacks apiVersion or kind: add them, or leave the file out")
 	case len(p.Documents) == MaxObjects:
@@ -131,9 +131,9 @@ func (p parser) addObject(n *Node, fromChart bool) error {
 }
 
 func helmCommand(chart string) string {
-	return "helm template NAME " + cluster.ShellWord(chart) + " | cluster kube apply -p NAME -f -"
+	return "cluster kube apply -p NAME --chart " + cluster.ShellWord(chart)
 }
 
 func kustomizeCommand(dir string) string {
-	return "kustomize build " + cluster.ShellWord(dir) + " | cluster kube apply -p NAME -f -"
+	return "cluster kube apply -k " + cluster.ShellWord(dir)
 }

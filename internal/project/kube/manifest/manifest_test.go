@@ -70,8 +70,8 @@ func TestRefusesBadInput(t *testing.T) {
 		"no kind":        {object + "---\nreplicas: 3\n", "f:4: this is not a Kubernetes object"},
 		"text":           {"Error: no such chart\n", "not a Kubernetes object"},
 		"Compose":        {"services: {web: {image: a}}\n", "`cluster compose up`"},
-		"template":       {object + "metadata:\n  name: {{ .Release.Name }}\n", "f:4: this is a template of a Helm chart: render the chart with `helm template"},
-		"kustomization":  {"resources: [a.yaml]\n", "`kustomize build"},
+		"template":       {object + "metadata:\n  name: {{ .Release.Name }}\n", "f:4: this is a template of a Helm chart: apply its chart with `cluster kube apply -p NAME --chart CHART`"},
+		"kustomization":  {"resources: [a.yaml]\n", "`cluster kube apply -k"},
 		"Latin-1":        {object + "a: \xe9\n", "UTF-8"},
 		"many aliases":   {aliasBomb("x"), "exceed the limit"},
 		"long aliases":   {aliasBomb(strings.Repeat("x", 1<<20)), "exceed the limit"},
@@ -98,10 +98,10 @@ func TestReadsDirectories(t *testing.T) {
 		{map[string]string{"a.yaml": object, "b.YML": object, "README.md": "x", ".hidden.yaml": "x"}, false, "2 objects []"},
 		{map[string]string{"a.yaml": object, "sub/b.yaml": object}, false, "sub are not read: add -R"},
 		{map[string]string{"a.yaml": object, "sub/b.yaml": object, ".git/c.yaml": "x"}, true, "2 objects []"},
-		{map[string]string{"Chart.yaml": "name: a", "values.yaml": ""}, false, "is a Helm chart: render it with `helm template NAME "},
+		{map[string]string{"Chart.yaml": "name: a", "values.yaml": ""}, false, "is a Helm chart: apply it with `cluster kube apply -p NAME --chart "},
 		{map[string]string{"a.yaml": object, "kustomization.yaml": "resources: [./a.yaml]"}, false, "1 objects []"},
-		{map[string]string{"a.yaml": object, "kustomization.yaml": "resources: [a.yaml]\nnamespace: b"}, false, "`kustomize build "},
-		{map[string]string{"a.yaml": object, "unlisted.yaml": object, "kustomization.yaml": "resources: [a.yaml]"}, false, "`kustomize build "},
+		{map[string]string{"a.yaml": object, "kustomization.yaml": "resources: [a.yaml]\nnamespace: b"}, false, "`cluster kube apply -k "},
+		{map[string]string{"a.yaml": object, "unlisted.yaml": object, "kustomization.yaml": "resources: [a.yaml]"}, false, "`cluster kube apply -k "},
 	} {
 		dir := t.TempDir()
 		for name, text := range c.files {
