@@ -77,7 +77,7 @@ func (n *Networks) syncNodePortsLocked() error {
 func (n *Networks) retireNodePortBackendsLocked() {
 	t := &n.nodePorts
 	for _, p := range t.wanted {
-		if p.UDP && findNodePort(t.ports, p.TransportPort) == nil {
+		if before := findNodePort(t.ports, p.TransportPort); p.UDP && (before == nil || len(before.Backends) == 0 && len(p.Backends) > 0) {
 			t.unchecked = append(t.unchecked, p.Port)
 		}
 		for _, b := range p.Backends {
@@ -96,8 +96,8 @@ func (n *Networks) retireNodePortBackendsLocked() {
 	}
 }
 
-// findStaleNodePortFlowsLocked completes removedBackends with the flows to new UDP ports that lead to the
-// host itself, or to a backend of the previous agent.
+// findStaleNodePortFlowsLocked completes removedBackends with the flows to UDP ports that are new or have
+// got their first backend, if they lead to the host itself or to a backend of the previous agent.
 func (n *Networks) findStaleNodePortFlowsLocked() error {
 	t := &n.nodePorts
 	if len(t.unchecked) == 0 {

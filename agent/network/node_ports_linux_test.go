@@ -71,6 +71,20 @@ func TestNodePortLeadsToLocalAndRemoteBackends(t *testing.T) {
 	}
 }
 
+func TestOlderUDPFlowReachesTheFirstBackendOnAnotherNode(t *testing.T) {
+	host := newTestHost(t)
+	host.serveName(host.addTunnel(), "far", 81)
+	defer host.run()()
+	host.join()
+	host.setNodePort()
+	host.mustReconcile()
+	flow := host.mustDial(host.client, "udp", node4, 30080)
+	defer flow.Close()
+	tryResponse(flow)
+	host.setNodePort(NodePortBackend{AddrPort: netip.MustParseAddrPort("10.64.4.2:81")})
+	host.eventually("the flow arrives", func() bool { return tryResponse(flow) == "far 10.64.3.255" })
+}
+
 func TestNodePortOfAnotherNodeIsNotHostProcess(t *testing.T) {
 	host := newTestHost(t)
 	far, source := host.addTunnel(), netip.MustParseAddr("10.64.4.2")
