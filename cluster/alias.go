@@ -14,6 +14,8 @@ type Alias struct {
 	Headless bool `hcl:"headless"`
 	// PublishNotReady also includes the allocations that are starting or not ready.
 	PublishNotReady bool `hcl:"publish_not_ready"`
+	// Index restricts the alias to the allocation with this index.
+	Index *int `hcl:"index" json:",omitempty"`
 	// Ports are the ports of the virtual IP, which refuses all others. Without any, it has all ports.
 	Ports []AliasPort `hcl:"port,block"`
 	// Target makes the alias another name (a CNAME) for this host name, for the group's own tasks. It

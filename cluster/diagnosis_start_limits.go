@@ -1,4 +1,4 @@
-// This file diagnoses the allocations that ordered, parallelism or deadline hold back.
+// This file diagnoses the allocations that ordered, parallelism, deadline or a failure limit hold back.
 
 package cluster
 
@@ -12,6 +12,9 @@ import (
 func (di *DiagnosisInput) startLimitCause(g *TaskGroup, slots []*allocSlot) func(*allocSlot) *Cause {
 	if at := di.Job.GroupDeadline(g); at != 0 && at <= di.Now.UnixNano() {
 		return func(w *allocSlot) *Cause { return di.deadlineCause(g, w.newest, at) }
+	}
+	if di.Job.HasFailedAsWhole(g, di.Allocs) {
+		return func(w *allocSlot) *Cause { return di.failureLimitCause(g, w.newest) }
 	}
 	after, text := -1, ""
 	switch {
@@ -67,4 +70,16 @@ func (di *DiagnosisInput) deadlineCause(g *TaskGroup, a *Allocation, at int64) *
 	}
 	c.AllocID, c.NodeID, c.NodeName = a.ID, a.NodeID, a.NodeName
 	return c
+}
+
+// failureLimitCause returns the cause for a slot of a group that has failed as a whole. It returns nil if the
+// slot's allocation a, which can be nil, has completed or failed by itself.
+func (di *DiagnosisInput) failureLimitCause(g *TaskGroup, a *Allocation) *Cause {
+	if a != nil && a.ClientStatus.Terminal() && !a.ServerTerminal() {
+		return nil
+	}
+	const remedy = "fix the failure or raise the reschedule attempts, and run the job again"
+	return &Cause{Code: CauseTaskFailed, TaskGroup: g.Name, Since: di.Job.SubmitTime,
+		Text:     fmt.Sprintf("group %q has failed more often than its limit of %d allows, so its other allocations do not run", g.Name, g.ReschedulePolicy.Attempts),
+		Remedies: []Remedy{{"", di.advice(remedy, remedy, "fix the failure or raise backoffLimit in the manifest, and apply it again")}}}
 }

@@ -22,6 +22,14 @@ type PreviousAlloc struct {
 	Began    bool // if false, it may have been replaced before it had any data
 	Ended    bool // none of its tasks is running
 	Lost     bool // its node is unreachable
+	// Outdated marks an allocation outside the chain, which must exit first because of the strategy recreate.
+	Outdated bool `json:",omitempty"`
+}
+
+// NewPreviousAlloc describes an allocation on the node n, which is nil if it does not exist.
+func NewPreviousAlloc(a *Allocation, n *Node) PreviousAlloc {
+	return PreviousAlloc{ID: a.ID, NodeID: a.NodeID, NodeName: a.NodeName, Began: a.HasStarted(), Ended: a.ClientStatus.Terminal(),
+		Lost: a.ClientStatus == ClientLost || a.ClientStatus == ClientUnknown || n == nil || n.Status == NodeStatusDown}
 }
 
 // maxPreviousAllocs limits how far back a chain is followed. Each update while nothing can start
@@ -37,9 +45,7 @@ func PreviousAllocs(a *Allocation, alloc func(ID) *Allocation, node func(ID) *No
 		if a == nil {
 			break
 		}
-		n := node(a.NodeID)
-		f := PreviousAlloc{ID: a.ID, NodeID: a.NodeID, NodeName: a.NodeName, Began: a.HasStarted(), Ended: a.ClientStatus.Terminal(),
-			Lost: a.ClientStatus == ClientLost || a.ClientStatus == ClientUnknown || n == nil || n.Status == NodeStatusDown}
+		f := NewPreviousAlloc(a, node(a.NodeID))
 		line = append(line, f)
 		if f.Began {
 			break

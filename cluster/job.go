@@ -196,6 +196,10 @@ type TaskGroup struct {
 	// MaxRunDuration is the time after which an allocation of a batch or sysbatch job is stopped. 0
 	// means no limit.
 	MaxRunDuration time.Duration `hcl:"max_run_duration"`
+	// Pod makes each allocation behave like a Kubernetes pod. Its containers share IPC and /dev/shm, its
+	// prestart tasks run again after a reboot, and in a batch job, reschedule attempts count for the whole
+	// group. The guide to the task lifecycle lists all effects.
+	Pod bool `hcl:"pod" json:",omitempty"`
 	// Ordered starts each allocation of a service job only when those with lower indexes are ready.
 	// Updates and scaling down begin with the highest index.
 	Ordered bool `hcl:"ordered" json:",omitempty"`
@@ -306,6 +310,9 @@ type Task struct {
 	GracePeriod time.Duration `hcl:"grace_period" json:",omitempty"`
 	// KillSignal is the signal for a graceful shutdown. The default depends on the driver.
 	KillSignal string `hcl:"kill_signal"`
+	// TerminationLog is a file in the container to which the task can write why it exits. The text becomes
+	// part of its exit event. In a pod, it defaults to /dev/termination-log.
+	TerminationLog string `hcl:"termination_log" json:",omitempty"`
 	// Leader stops the group's other tasks when this task exits.
 	Leader bool `hcl:"leader"`
 	// ShutdownDelay is the delay between deregistering the task's services and sending the kill

@@ -37,7 +37,10 @@ func (j *Job) FeatureLevel() (level int, setting string) {
 			level, setting = needed, name
 		}
 	}
-	if level == 0 && j.Update.StopFirst {
+	switch {
+	case level < 3 && j.Update.Strategy != "":
+		return 3, "strategy in an update block"
+	case level == 0 && j.Update.StopFirst:
 		return 1, "stop_first"
 	}
 	return level, setting
@@ -66,7 +69,18 @@ func (g *TaskGroup) GatedFeature() string {
 }
 
 func (g *TaskGroup) level3Feature() string {
+	switch {
+	case g.Pod:
+		return "pod"
+	case g.updateStrategy() != "":
+		return "strategy in an update block"
+	case slices.ContainsFunc(g.Aliases, func(a Alias) bool { return a.Index != nil }):
+		return "index in an alias block"
+	}
 	for i := range g.Tasks {
+		if g.Tasks[i].TerminationLog != "" {
+			return "termination_log"
+		}
 		if name := g.Tasks[i].RestartPolicy.level3Feature(); name != "" {
 			return name
 		}
@@ -238,6 +252,23 @@ func level1NetworkFeature(networks []Network) string {
 
 // StopsFirst reports whether the group's update block sets stop_first.
 func (g *TaskGroup) StopsFirst() bool { return g.Update != nil && g.Update.StopFirst }
+
+func (g *TaskGroup) updateStrategy() string {
+	if g.Update == nil {
+		return ""
+	}
+	return g.Update.Strategy
+}
+
+// Recreates reports whether the group's update block has the strategy recreate.
+func (g *TaskGroup) Recreates() bool { return g.updateStrategy() == StrategyRecreate }
+
+// IsStateful reports whether the group's update block has the strategy stateful.
+func (g *TaskGroup) IsStateful() bool { return g.updateStrategy() == StrategyStateful }
+
+// HasStableIndexes reports whether an index identifies a member of the group, so that two allocations with
+// the same index never run at once. Such a group is updated one allocation at a time.
+func (g *TaskGroup) HasStableIndexes() bool { return g.Ordered || g.IsStateful() }
 
 // HasUnlimitedMemory reports whether the task is a container with memory_hard_limit = -1.
 func (t *Task) HasUnlimitedMemory() bool {

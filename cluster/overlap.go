@@ -14,7 +14,7 @@ import (
 // NoOverlapReason returns the reason why an allocation of the group must stop before its replacement
 // starts, or "" if the two can overlap. With overlap, the new allocation starts first, and the old
 // one stops once the new one is healthy. That is safe only if the tasks write nothing outside their
-// allocation, and useful only if they have a service or an alias.
+// allocation, and useful only if they have a service or an alias, or are a pod.
 func (g *TaskGroup) NoOverlapReason() string {
 	if g.StopsFirst() {
 		return "its update block sets stop_first"
@@ -22,7 +22,10 @@ func (g *TaskGroup) NoOverlapReason() string {
 	if g.Ordered {
 		return "it is ordered"
 	}
-	if len(g.AllServices()) == 0 && !g.HasAliases() {
+	if strategy := g.updateStrategy(); strategy != "" {
+		return "its update strategy is " + strategy
+	}
+	if len(g.AllServices()) == 0 && !g.HasAliases() && !g.Pod {
 		return "it has no service"
 	}
 	if len(g.Macvlans()) > 0 {
@@ -124,6 +127,19 @@ func (t *Task) WrittenHostPaths() (sources []string) {
 		}
 	}
 	return sources
+}
+
+// MountTargets returns the paths in the container at which the driver's configuration mounts something.
+func (t *Task) MountTargets() (targets []string) {
+	for _, text := range configStrings(t.Config["volumes"]) {
+		if parts := strings.Split(text, ":"); len(parts) > 1 {
+			targets = append(targets, parts[1])
+		}
+	}
+	for _, m := range slices.Concat(configBlocks(t.Config["mount"]), configBlocks(t.Config["mounts"])) {
+		targets = append(targets, configStrings(m["target"])...)
+	}
+	return targets
 }
 
 func hasReadOnlyOption(options string) bool {

@@ -58,6 +58,12 @@ const (
 	HealthCheckManual     = "manual"      // a user marks it healthy
 )
 
+// Values of UpdateStrategy.Strategy. The default is a rolling update.
+const (
+	StrategyRecreate = "recreate"
+	StrategyStateful = "stateful"
+)
+
 // UpdateStrategy configures rolling updates, canary deployments and automatic rollback. A container
 // that has a service or an alias and writes nothing outside its allocation runs alongside the old
 // allocation until it is healthy. For any other task, the old allocation is stopped once the new one is ready
@@ -89,6 +95,10 @@ type UpdateStrategy struct {
 	// StopFirst stops each old allocation before its replacement starts, even if the two could
 	// overlap. The replacement stays on the same node if it fits there.
 	StopFirst bool `hcl:"stop_first"`
+	// Strategy changes how a service job is updated. With recreate, all old allocations exit before a new
+	// one starts. With stateful, they are replaced one at a time: first those that are not ready, then from
+	// the highest index, and a ready one only while all others are ready.
+	Strategy string `hcl:"strategy" enum:"recreate stateful" json:",omitempty"`
 	// Stagger is an older form of min_healthy_time. The longer of the two applies, but stagger is
 	// capped at half of progress_deadline, and its default of 30s is ignored.
 	Stagger time.Duration `hcl:"stagger"`

@@ -66,7 +66,7 @@ func (v *validator) scratchVolumes(group Path, g *TaskGroup) {
 		v.check(false, group, "the group has %d scratch volumes; the limit is %d", len(g.ScratchVolumes), maxScratchVolumes)
 		return
 	}
-	v.check(len(g.ScratchVolumes) == 0 || g.Task(ScratchDirName) == nil, group.Label("task", ScratchDirName),
+	v.check(len(g.ScratchVolumes) == 0 && !g.Pod || g.Task(ScratchDirName) == nil, group.Label("task", ScratchDirName),
 		"the name %q is reserved for the directory of the scratch volumes; rename the task", ScratchDirName)
 	for i := range g.ScratchVolumes {
 		s := &g.ScratchVolumes[i]

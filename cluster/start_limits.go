@@ -1,5 +1,5 @@
-// This file has the rules of the group settings that limit when allocations start: ordered,
-// parallelism and deadline.
+// This file has the rules of the group settings that limit when allocations start: ordered, the
+// update strategy, parallelism, deadline, and the failure limit of pods.
 
 package cluster
 
@@ -31,7 +31,36 @@ func (j *Job) GroupDeadline(g *TaskGroup) int64 {
 	return j.SubmitTime + min(int64(g.Deadline), math.MaxInt64-max(j.SubmitTime, 0))
 }
 
+// HasFailedAsWhole reports whether the pods of a batch job's group have together failed more often than its
+// reschedule policy allows. The others are then stopped, and no further ones start. allocs are the job's.
+func (j *Job) HasFailedAsWhole(g *TaskGroup, allocs []*Allocation) bool {
+	if !g.Pod || j.Type != JobTypeBatch || g.ReschedulePolicy == nil || g.ReschedulePolicy.Unlimited {
+		return false
+	}
+	failures := 0
+	for _, a := range allocs {
+		details := a.Details()
+		if a.TaskGroup == g.Name && a.Job.CreateIndex == j.CreateIndex && a.Job.Version == j.Version && details.NextAllocation.IsZero() {
+			failures += len(details.Reschedules) + boolToInt(a.ClientStatus == ClientFailed && !a.FailedByDisk())
+		}
+	}
+	return failures > g.ReschedulePolicy.Attempts
+}
+
+func (v *validator) updateStrategy(at Path, g *TaskGroup) {
+	if g.updateStrategy() == "" {
+		return
+	}
+	at = at.Field("update").Field("strategy")
+	v.check(v.job.Type == JobTypeService, at, `strategy can only be used with "service" jobs; remove it`)
+	v.check(g.Update.MaxParallel > 0, at, "strategy requires deployments; set max_parallel = 1")
+	v.check(g.Update.Canary == 0, at, "a canary would run beside the old allocations; remove strategy or canary")
+	v.check(!g.Recreates() || !g.Ordered, at, "an ordered group is updated one allocation at a time; remove ordered or strategy")
+	v.warn(g.Update.MaxParallel > 1 && !g.Ordered, at, "the strategy decides how many allocations are updated at a time: max_parallel = %d has no effect", g.Update.MaxParallel)
+}
+
 func (v *validator) startLimits(at Path, g *TaskGroup) {
+	v.updateStrategy(at, g)
 	batch := v.job.Type == JobTypeBatch
 	v.check(g.Parallelism >= 0, at.Field("parallelism"), "parallelism cannot be negative, got %d; 0 means no limit", g.Parallelism)
 	v.check(g.Parallelism == 0 || batch, at.Field("parallelism"), `parallelism can only be used with "batch" jobs; remove it`)

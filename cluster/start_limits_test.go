@@ -23,6 +23,11 @@ func TestStartLimitsAreValidated(t *testing.T) {
 		{JobTypeSystem, TaskGroup{Ordered: true, Update: rolling}, "can only be used"},
 		{JobTypeService, TaskGroup{Ordered: true, Update: &UpdateStrategy{}}, "requires deployments"},
 		{JobTypeService, TaskGroup{Ordered: true, Update: &UpdateStrategy{MaxParallel: 1, Canary: 1}}, "remove ordered or canary"},
+		{JobTypeService, TaskGroup{Ordered: true, Update: &UpdateStrategy{MaxParallel: 1, Strategy: StrategyStateful}}, ""},
+		{JobTypeService, TaskGroup{Ordered: true, Update: &UpdateStrategy{MaxParallel: 1, Strategy: StrategyRecreate}}, "remove ordered or strategy"},
+		{JobTypeService, TaskGroup{Update: &UpdateStrategy{Strategy: StrategyRecreate}}, "requires deployments"},
+		{JobTypeService, TaskGroup{Update: &UpdateStrategy{MaxParallel: 1, Canary: 1, Strategy: StrategyStateful}}, "remove strategy or canary"},
+		{JobTypeSystem, TaskGroup{Update: &UpdateStrategy{MaxParallel: 1, Strategy: StrategyRecreate}}, "can only be used"},
 	} {
 		v := &validator{job: &Job{Type: c.kind}}
 		v.startLimits("", &c.group)

@@ -226,6 +226,7 @@ func (v *validator) group(at Path, g *TaskGroup) {
 	v.delay(at, g.ShutdownDelay)
 	v.maxRunDuration(at, g)
 	v.startLimits(at, g)
+	v.terminationLogs(at, g)
 	v.restart(at.Field("restart"), &g.RestartPolicy, true)
 	v.reschedule(at.Field("reschedule"), g.ReschedulePolicy)
 	v.migrate(at.Field("migrate"), g.Migrate)

@@ -80,9 +80,10 @@ func (v *validator) aliasBlocks(at Path, g *TaskGroup) {
 		seen[[2]string{network, name}] = true
 		if a.Target != "" {
 			v.check(isAlias(strings.TrimSuffix(a.Target, ".")), where.Field("target"), "target %s is not a valid host name: use one such as db.example.com", quote(a.Target))
-			v.check(!a.Headless && !a.PublishNotReady && len(a.Ports) == 0, where.Field("target"),
-				"an alias with a target does not lead to the group: remove headless, publish_not_ready and the port blocks")
+			v.check(!a.Headless && !a.PublishNotReady && a.Index == nil && len(a.Ports) == 0, where.Field("target"),
+				"an alias with a target does not lead to the group: remove headless, publish_not_ready, index and the port blocks")
 		}
+		v.check(a.Index == nil || *a.Index >= 0, where.Field("index"), "index cannot be negative: the first allocation has index 0")
 		v.aliasPorts(where, a, nodePorts)
 	}
 	v.nodePortRanges(at, g)

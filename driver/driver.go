@@ -289,6 +289,10 @@ type Task struct {
 	// DNS is the group's dns block, or nil. Network.Resolv, if set, already reflects it.
 	DNS *cluster.DNSConfig `json:",omitempty"`
 
+	// IPCNamespace is the path of an IPC namespace, if the container shares one with the others of its
+	// allocation. A driver that cannot join it shares one in its own way.
+	IPCNamespace string `json:",omitempty"`
+
 	// JobMeta is the job's meta block, and Index the allocation's position in its group.
 	JobMeta map[string]string `json:",omitempty"`
 	Index   int               `json:",omitempty"`

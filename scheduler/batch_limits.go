@@ -1,5 +1,5 @@
-// This file applies the parallelism and the deadline of batch groups. The nodes fail the allocations
-// that are still running at the deadline, so that works without servers.
+// This file applies the parallelism, the deadline and the failure limit of batch groups. The nodes fail
+// the allocations that are still running at the deadline, so that works without servers.
 
 package scheduler
 
@@ -90,5 +90,20 @@ func (p *planner) finishDeadlines() {
 		eval := p.newEval(cluster.TriggerJobDeadline, cluster.EvalPending)
 		eval.WaitUntil, eval.StatusDescription = next, "stops waiting for capacity at the group's deadline"
 		p.plan.Evals = append(p.plan.Evals, eval)
+	}
+}
+
+// stopAfterFailures stops the allocations of a group that has failed as a whole, and keeps it from getting
+// new ones.
+func (p *planner) stopAfterFailures(w *groupState) {
+	if !p.in.Job.HasFailedAsWhole(w.group, p.in.Allocs) {
+		return
+	}
+	for i := range w.slots {
+		s := &w.slots[i]
+		if s.open = false; s.alloc != nil && p.live(s.alloc) {
+			p.stop(s.alloc, "the group has failed too often")
+			s.alloc = nil
+		}
 	}
 }

@@ -111,12 +111,16 @@ func updateStrategy(j *cluster.Job, g *cluster.TaskGroup) *cluster.UpdateStrateg
 	if j.IsBatch() || g.Update == nil || g.Update.MaxParallel <= 0 {
 		return nil
 	}
-	if g.Ordered && g.Update.MaxParallel > 1 {
-		serial := *g.Update
-		serial.MaxParallel = 1
-		return &serial
+	strategy := *g.Update
+	switch {
+	case g.HasStableIndexes():
+		strategy.MaxParallel = 1
+	case g.Recreates():
+		strategy.MaxParallel = max(g.Count, 1)
+	default:
+		return g.Update
 	}
-	return g.Update
+	return &strategy
 }
 
 // ofVersion reports whether the deployment is for exactly that job version.

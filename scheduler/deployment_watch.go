@@ -285,6 +285,8 @@ func mayStep(in Input) bool {
 	for name := range in.Deployment.TaskGroups {
 		if g := in.Job.Group(name); g != nil && g.Ordered {
 			return true // it also places and stops allocations step by step
+		} else if g != nil && g.Recreates() {
+			budget[name] = g.Count
 		} else if g != nil && g.Update != nil {
 			budget[name] = g.Update.MaxParallel
 		}

@@ -12,7 +12,7 @@ import (
 // placements. A failed replacement reserves one for its retry, and an unhealthy allocation stops
 // the update.
 func (p *planner) updateBudget(w *groupState, placed []Placement) int {
-	if p.holdsUpdate(w) {
+	if p.holdsUpdate(w) || len(w.steps) > 0 && p.costsAvailability(w, w.steps[0].previous) {
 		return 0
 	}
 	budget := w.strategy.MaxParallel - p.countUpdating(w, placed)
@@ -35,6 +35,9 @@ func (p *planner) updateBudget(w *groupState, placed []Placement) int {
 func (p *planner) nextRetries(w *groupState, placed []Placement) []placementRequest {
 	if w.phase != phaseRolling || len(w.retries) == 0 {
 		return w.retries
+	}
+	if p.costsAvailability(w, w.retries[0].previous) {
+		return nil
 	}
 	allowed := max(0, w.strategy.MaxParallel-p.countUpdating(w, placed))
 	return w.retries[:min(allowed, len(w.retries))]

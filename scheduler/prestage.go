@@ -116,7 +116,7 @@ func (p *planner) decidePrestaged(w *groupState, s *slot) bool {
 		s.alloc, s.outgoing = old, nil
 		return true
 	case !p.live(old), p.pastDrainDeadline(old), w.phase == phaseNone,
-		next.Ready() && !p.isPaused(w) && p.inFlight(w) < w.strategy.MaxParallel:
+		next.Ready() && !p.isPaused(w) && p.inFlight(w) < w.strategy.MaxParallel && !p.costsAvailability(w, old) && p.allPrestagedAreReady(w):
 		switch {
 		case p.stopped[old.ID] || old.ServerTerminal():
 		case p.pastDrainDeadline(old):

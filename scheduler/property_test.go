@@ -39,11 +39,15 @@ func drawJob(t *rapid.T, kind string) string {
 		if !everywhere && rapid.IntRange(0, 5).Draw(t, "fence") == 0 {
 			text += " lost_after=0s stop_on_client_after=1m"
 		}
+		if !everywhere && rapid.IntRange(0, 3).Draw(t, "pod") == 0 {
+			text += " pod=true"
+		}
 		paced := !everywhere && rapid.IntRange(0, 3).Draw(t, "paced") == 0
 		if paced && toEnd {
 			text += " parallelism=2"
 		} else if paced {
-			text += " ordered=true auto_revert=true"
+			text += rapid.SampledFrom([]string{" ordered=true", " ordered=true strategy=stateful", " strategy=stateful", " strategy=recreate"}).Draw(t, "strategy")
+			text += " auto_revert=true"
 		} else if !toEnd {
 			text += fmt.Sprintf(" max_parallel=%d", rapid.IntRange(0, 2).Draw(t, "max_parallel"))
 			text += " auto_revert=true" // carried out by the event "back"
@@ -71,7 +75,7 @@ func TestSchedulingConverges(t *testing.T) {
 		w := newClusterSim()
 		for i := range rapid.IntRange(1, 5).Draw(t, "nodes") {
 			w.addNode([]string{fmt.Sprintf("n%d", i), "cpu=" + rapid.SampledFrom([]string{"1000", "2000"}).Draw(t, "cpu"),
-				"meta.rack=" + rapid.SampledFrom([]string{"r0", "r1", "r2"}).Draw(t, "rack"), "dynamic=20000-20003", cluster.AttributeJobFeatures + "=2",
+				"meta.rack=" + rapid.SampledFrom([]string{"r0", "r1", "r2"}).Draw(t, "rack"), "dynamic=20000-20003", cluster.AttributeJobFeatures + "=3",
 				cluster.AttributeStandby + rapid.SampledFrom([]string{"=", "=1", "=1"}).Draw(t, "standby")})
 		}
 		kind := rapid.SampledFrom([]string{"service", "batch", "system", "sysbatch"}).Draw(t, "kind")
@@ -380,7 +384,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 // that may still run.
 func checkOrderedIndexes(t interface{ Fatalf(string, ...any) }, w *clusterSim) {
 	for _, a := range w.allocs {
-		if !placedNow(w, a) || !a.Group().Ordered {
+		if !placedNow(w, a) || !a.Group().HasStableIndexes() {
 			continue
 		}
 		awaited := map[*cluster.Allocation]bool{a: true}
@@ -389,7 +393,7 @@ func checkOrderedIndexes(t interface{ Fatalf(string, ...any) }, w *clusterSim) {
 		}
 		for _, old := range w.allocs {
 			node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == old.NodeID })]
-			if old.TaskGroup == a.TaskGroup && old.Index == a.Index && old.ClientStatus == cluster.ClientRunning && old.Group().Ordered && node.Alive() && !awaited[old] {
+			if old.TaskGroup == a.TaskGroup && old.Index == a.Index && old.ClientStatus == cluster.ClientRunning && old.Group().HasStableIndexes() && node.Alive() && !awaited[old] {
 				t.Fatalf("%s on %s does not wait for its predecessor on %s:\n%s", a.Name(), a.NodeName, old.NodeName, w.show())
 			}
 		}
@@ -433,7 +437,7 @@ func runLeader(t *rapid.T, w *clusterSim) {
 }
 
 func (c *clusterSim) hasOrderedGroup() bool {
-	return slices.ContainsFunc(c.job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Ordered })
+	return slices.ContainsFunc(c.job.TaskGroups, func(g cluster.TaskGroup) bool { return g.HasStableIndexes() })
 }
 
 // hasPendingWork reports whether a deployment is active or an evaluation is pending.

@@ -116,6 +116,7 @@ func (p *planner) retryUnplaced(all []groupState) {
 func (p *planner) planGroup(w *groupState) {
 	w.phase = p.enterRollout(w)
 	p.closeSlotsAfterDeadline(w)
+	p.stopAfterFailures(w)
 	empty := 0
 	for i := range w.slots {
 		if s := &w.slots[i]; s.open && s.alloc == nil {
@@ -530,7 +531,7 @@ func (r placementRequest) withPreviousVersion() placementRequest {
 func (p *planner) withVersionOf(a placementRequest, model *cluster.Allocation) placementRequest {
 	if p.node(model.NodeID) < 0 || !p.updatable(model) {
 		a.job, a.like = model.Job, model
-		if !model.Group().Ordered { // otherwise the node must wait for the previous allocation
+		if !model.Group().HasStableIndexes() { // otherwise the node must wait for the previous allocation
 			a.previous = nil
 		}
 	}
@@ -574,8 +575,11 @@ func (p *planner) nextSteps(w *groupState, placed []Placement) []placementReques
 		return 3
 	}
 	slices.SortStableFunc(w.steps, func(a, b placementRequest) int { return rank(a) - rank(b) })
-	if w.group.Ordered {
+	if w.group.HasStableIndexes() {
 		sortStepsInOrder(w.steps)
+	}
+	if w.group.IsStateful() {
+		p.sortUnreadyFirst(w.steps)
 	}
 	allowed, canaries := len(w.steps), 0
 	switch w.phase {

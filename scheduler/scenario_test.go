@@ -36,6 +36,7 @@ import (
 //	agents                  the nodes act and report
 //	report NAME STATUS [HEALTH]
 //	                        the status "ready" is that of a prestaged allocation
+//	probe NAME fails|passes its readiness probe does
 //	exit NAME               its task exits with code 0, which completes it
 //	user-stop NAME, evict NAME
 //	preempt TYPE…           enable preemption for these job types
@@ -134,6 +135,12 @@ func (c *clusterSim) command(t *testing.T, text string) string {
 		}
 		health := map[string]cluster.HealthStatus{"healthy": cluster.HealthHealthy, "unhealthy": cluster.HealthUnhealthy}[strings.Join(words[2:], "")]
 		c.report(c.find(words[0]), status, health)
+	case "probe":
+		c.index++
+		c.edit(c.find(words[0]).ID, func(a *cluster.Allocation) {
+			a.TaskStates = slices.Clone(a.TaskStates)
+			a.TaskStates[0].NotReady = words[1] == "fails"
+		})
 	case "exit":
 		a := c.find(words[0])
 		c.report(a, cluster.ClientComplete, cluster.HealthUnknown)

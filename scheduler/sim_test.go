@@ -254,6 +254,10 @@ func parseGroup(j *cluster.Job, words []string) cluster.TaskGroup {
 			task.VolumeMounts = append(task.VolumeMounts, cluster.VolumeMount{Volume: value, Destination: "/" + value})
 		case "ordered":
 			g.Ordered = value == "true"
+		case "pod":
+			g.Pod, task.Driver = value == "true", "docker"
+		case "strategy":
+			g.Update.Strategy = value
 		case "parallelism":
 			g.Parallelism = number
 		case "deadline":

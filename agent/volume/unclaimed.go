@@ -4,6 +4,7 @@ package volume
 
 import (
 	"os"
+	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/treecopy"
@@ -43,6 +44,21 @@ func (m *Manager) ShareIfNew(id string) error {
 		return nil
 	}
 	return os.Chmod(v.HostPath, 0o755)
+}
+
+// IsWorldWritable reports whether the volume was created with a mode that lets every user write to it.
+func (m *Manager) IsWorldWritable(id string) bool {
+	owner, err := parseOwner(m.lookupText(id).Volume.Parameters)
+	return err == nil && owner.mode&0o002 != 0
+}
+
+// HideFromHost keeps the host's other users from reaching a volume that the cluster created on this node.
+// Tasks still get it, because root mounts it for them.
+func (m *Manager) HideFromHost(id string) error {
+	if path := m.lookupText(id).Volume.HostPath; m.OwnsFiles(id) && filepath.Base(path) == dataDirName {
+		return os.Chmod(filepath.Dir(path), 0o700)
+	}
+	return nil
 }
 
 // OwnsFiles reports whether the cluster created the volume on this node's own storage. It is false for

@@ -174,9 +174,19 @@ func (r allocRecord) hasSameTasks(a *cluster.Allocation) bool {
 	return !slices.ContainsFunc(r.Tasks, func(t taskRecord) bool { return group.Task(t.Name) == nil })
 }
 
-// hasFailed reports whether a task failed permanently, which stops the others.
+// hasFailed reports whether a task failed permanently.
 func (r allocRecord) hasFailed() bool {
 	return slices.ContainsFunc(r.Tasks, func(t taskRecord) bool { return t.State == cluster.TaskDead && t.Failed })
+}
+
+// failureStopsTasks reports whether a task failed permanently that the others do not outlast.
+func (r allocRecord) failureStopsTasks() bool {
+	for i, t := range r.Tasks {
+		if t.State == cluster.TaskDead && t.Failed && !r.failsAlone(i) {
+			return true
+		}
+	}
+	return false
 }
 
 // isDone reports whether every task is dead and destroyed.
@@ -641,13 +651,19 @@ func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 		t.State, t.Due, t.Backoff = cluster.TaskPending, now, 0
 		t.addEvent(now, cluster.EventRestarting, &cluster.EventDetails{Message: "The host rebooted"})
 	})
-	return r.withMemoryRefilled(now)
+	return r.withPrestartRepeated(now)
 }
 
-// withMemoryRefilled runs the completed prestart tasks again if the group has a scratch volume in memory,
-// which a reboot has emptied.
-func (r allocRecord) withMemoryRefilled(now int64) allocRecord {
-	if g := r.group(); g == nil || r.Alloc.Terminal() || !slices.ContainsFunc(g.ScratchVolumes, func(v cluster.ScratchVolume) bool { return v.Memory }) {
+// withPrestartRepeated runs the completed prestart tasks again after a reboot if the group is a pod, or has
+// a scratch volume in memory.
+func (r allocRecord) withPrestartRepeated(now int64) allocRecord {
+	g, message := r.group(), "The host rebooted"
+	switch {
+	case g == nil || r.Alloc.Terminal():
+		return r
+	case slices.ContainsFunc(g.ScratchVolumes, func(v cluster.ScratchVolume) bool { return v.Memory }):
+		message += ", which emptied the scratch volumes in memory"
+	case !g.Pod:
 		return r
 	}
 	if c := r.lifecycle(); c.failed || c.leaderDead || c.workDone {
@@ -656,7 +672,7 @@ func (r allocRecord) withMemoryRefilled(now int64) allocRecord {
 	return r.editTasks(func(i int, t *taskRecord) {
 		if t.State == cluster.TaskDead && r.spec(i).Hook() == cluster.HookPrestart {
 			t.State, t.Due, t.FinishedAt = cluster.TaskPending, now, 0
-			t.addEvent(now, cluster.EventRestarting, &cluster.EventDetails{Message: "The host rebooted, which emptied the scratch volumes in memory"})
+			t.addEvent(now, cluster.EventRestarting, &cluster.EventDetails{Message: message})
 		}
 	})
 }

@@ -3,6 +3,7 @@
 package work
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -512,10 +513,12 @@ func prepareFunc(d driver.Driver) func(context.Context, driver.Task, func(string
 func (r *allocRunner) waitTask(ctx context.Context, i int) {
 	r.ops[i].Watching = true
 	d, id := r.driver(r.rec.spec(i)), taskID(r.id, r.rec.Tasks[i].Name, r.rec.Tasks[i].Attempt)
+	rec, given := r.rec, r.rendered[r.rec.Tasks[i].Name]
 	var exit driver.Exit
 	var err error
 	r.runAsync(ctx, func() {
 		if exit, err = d.Wait(ctx, id); ctx.Err() == nil {
+			exit.Message = cmp.Or(exit.Message, r.terminationMessage(ctx, &rec, i, given))
 			r.checkAnonymousVolumes() // before the servers learn of the exit
 		}
 	}, func() {

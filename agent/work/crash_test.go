@@ -221,14 +221,17 @@ func TestTasksRestartAfterReboot(t *testing.T) {
 }
 
 // A reboot empties scratch volumes in memory, so the prestart tasks that may have filled them run again.
-func TestPrestartTasksRefillMemoryAfterReboot(t *testing.T) {
-	for memory, want := range map[bool][]string{false: {"init", "web", "web"}, true: {"init", "web", "init", "web"}} {
+// Those of a pod always do.
+func TestPrestartTasksAfterReboot(t *testing.T) {
+	again := []string{"init", "web", "init", "web"}
+	for group, want := range map[string][]string{"plain": {"init", "web", "web"}, "memory": again, "pod": again} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newTestEnv(t)
 			w.scripts["init"] = func(int) taskScript { return taskScript{runFor: time.Second} }
 			n := w.start(0)
 			w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
-				j.TaskGroups[0].ScratchVolumes = []cluster.ScratchVolume{{Name: "config", Memory: memory}}
+				j.TaskGroups[0].ScratchVolumes = []cluster.ScratchVolume{{Name: "config", Memory: group == "memory"}}
+				j.TaskGroups[0].Pod = group == "pod"
 				j.TaskGroups[0].Tasks[1].Lifecycle = &cluster.Lifecycle{Hook: cluster.HookPrestart}
 			}, "web", "init"), nil)
 			sleep(5 * time.Second)
@@ -238,7 +241,7 @@ func TestPrestartTasksRefillMemoryAfterReboot(t *testing.T) {
 			defer n.stop()
 			sleep(5 * time.Second)
 			if got := w.startedNames(); !slices.Equal(got, want) {
-				t.Errorf("memory = %v: started %v, want %v", memory, got, want)
+				t.Errorf("%s: started %v, want %v", group, got, want)
 			}
 		})
 	}

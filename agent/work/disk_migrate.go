@@ -148,7 +148,7 @@ func chooseMigrationSource(line []cluster.PreviousAlloc, noData map[cluster.ID]b
 	for i := range line {
 		f := &line[i]
 		switch {
-		case noData[f.ID], f.Lost && !f.Began:
+		case f.Outdated, noData[f.ID], f.Lost && !f.Began:
 		case f.Lost:
 			return migrationSource{why: fmt.Sprintf("node %s, which has the data of allocation %s, is lost", f.NodeName, f.ID.Short())}
 		case !f.Ended:

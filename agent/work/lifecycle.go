@@ -17,7 +17,7 @@ type lifecyclePhase struct {
 	mainStarted  bool // every main task is running or succeeded
 	workDone     bool // all tasks are dead, except sidecars and poststop tasks
 	leaderDead   bool
-	failed       bool // a task failed permanently
+	failed       bool // a task failed permanently, which stops the others
 	mayHaveRun   bool // a task may have run
 	allGone      bool // all tasks except poststop tasks are dead and destroyed
 
@@ -30,7 +30,7 @@ type lifecyclePhase struct {
 }
 
 func (r allocRecord) lifecycle() lifecyclePhase {
-	c := lifecyclePhase{prestartDone: true, mainStarted: true, workDone: true, allGone: true, failed: r.hasFailed(), startOrder: math.MaxInt}
+	c := lifecyclePhase{prestartDone: true, mainStarted: true, workDone: true, allGone: true, failed: r.failureStopsTasks(), startOrder: math.MaxInt}
 	for i := range r.Tasks {
 		t, spec := &r.Tasks[i], r.spec(i)
 		hook := spec.Hook()

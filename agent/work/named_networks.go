@@ -53,7 +53,7 @@ func membership(a *cluster.Allocation, self *cluster.Node) *network.Membership {
 	}
 	requested, scope := a.Group().Networks[0], a.GroupScope(self)
 	m := &network.Membership{Namespace: a.Namespace(), Attachments: attachments, OwnResolvers: hasOwnResolvers(requested.DNS)}
-	addAliasBlocks(m, a.Group())
+	addAliasBlocks(m, a)
 	const maxHostname = 64 // the kernel's limit
 	if name := scope.Interpolate(requested.Hostname); len(name) <= maxHostname {
 		m.Hostname = strings.ToLower(strings.TrimSuffix(name, "."))

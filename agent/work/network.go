@@ -120,11 +120,17 @@ func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocR
 		host = names.HostDNS()
 	}
 	settings := requested.DNS
-	if len(group.Attachments()) > 0 {
+	if group.Pod && hasOwnResolvers(settings) { // as with dnsPolicy None
+		host = cluster.DNSConfig{}
+	} else if len(group.Attachments()) > 0 {
 		settings = withAliasResolution(withDomainSearch(settings, host, rec.Alloc), host, r.node.config.Resolvers)
 	}
 	resolv := renderResolvConf(settings, host, scope, r.node.config.Resolvers) // after Join: the first network can change the resolvers
-	if err := r.node.networkFiles(r.id).write(made.Addresses, hostsEntry(own.Hostname, rec.Alloc), resolv); err != nil {
+	named := made.Addresses
+	if group.Pod { // only NOMAD_ALLOC_IP
+		named = named[:min(len(named), 1)]
+	}
+	if err := r.node.networkFiles(r.id).write(named, hostsEntry(own.Hostname, rec.Alloc), resolv); err != nil {
 		return rec, err
 	}
 	rec = rec.withNetwork(own)

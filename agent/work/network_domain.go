@@ -22,14 +22,17 @@ func (n *Node) NetworkPhase(alloc cluster.ID) (standby, stopping bool) {
 }
 
 // addAliasBlocks adds the group's settings that update in place: its alias blocks, labels and policy.
-func addAliasBlocks(m *network.Membership, g *cluster.TaskGroup) {
+func addAliasBlocks(m *network.Membership, alloc *cluster.Allocation) {
+	g := alloc.Group()
 	m.Labels, m.Policy = g.Labels, g.NetworkPolicy
 	if len(g.Aliases) == 0 {
 		return
 	}
+	own := *g
+	own.Aliases = slices.DeleteFunc(slices.Clone(g.Aliases), func(a cluster.Alias) bool { return a.Index != nil && *a.Index != int(alloc.Index) })
 	m.Blocks, m.Targets = map[string][]cluster.PublishedAlias{}, map[string]map[string]string{}
 	for _, a := range m.Attachments {
-		m.Blocks[a.Name], m.Targets[a.Name] = g.PublishedAliases(a.Name), g.AliasTargets(a.Name)
+		m.Blocks[a.Name], m.Targets[a.Name] = own.PublishedAliases(a.Name), g.AliasTargets(a.Name)
 	}
 }
 

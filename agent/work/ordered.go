@@ -1,4 +1,5 @@
-// This file keeps two allocations with the same index of an ordered group from running at once.
+// This file keeps two allocations with the same stable index from running at once, and two versions of a
+// group with the strategy recreate.
 
 package work
 
@@ -11,11 +12,15 @@ import (
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
-// awaitPreviousAlloc blocks the first start in an ordered group until the allocations that this one
+// awaitPreviousAlloc blocks the first start in such a group until the allocations that this one
 // replaces have exited, or their nodes are lost.
 func (r *allocRunner) awaitPreviousAlloc(ctx context.Context, notices *noticeThrottle) error {
 	rec := r.record()
-	if !rec.group().Ordered || rec.Alloc.Details().PreviousAllocation.IsZero() ||
+	g, reason := rec.group(), "the group is ordered"
+	if !g.Ordered && g.Update != nil {
+		reason = "the update strategy is " + g.Update.Strategy
+	}
+	if !g.Recreates() && (!g.HasStableIndexes() || rec.Alloc.Details().PreviousAllocation.IsZero()) ||
 		slices.ContainsFunc(rec.Tasks, func(t taskRecord) bool { return t.StartedAt != 0 }) {
 		return nil
 	}
@@ -34,7 +39,7 @@ func (r *allocRunner) awaitPreviousAlloc(ctx context.Context, notices *noticeThr
 		if i < 0 {
 			return nil
 		}
-		notices.send(fmt.Sprintf("starts once allocation %s on node %s has stopped, because the group is ordered", line[i].ID.Short(), line[i].NodeName))
+		notices.send(fmt.Sprintf("starts once allocation %s on node %s has stopped, because %s", line[i].ID.Short(), line[i].NodeName, reason))
 		index = at
 	}
 	return context.Cause(ctx)

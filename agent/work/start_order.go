@@ -50,7 +50,7 @@ func (r allocRecord) hasPendingTask() bool {
 // restored from an older copy may want it running again, but tasks that were already told to stop
 // still do.
 func (r allocRecord) isStopping() bool {
-	if r.Alloc.Terminal() || r.Orphan || r.Fenced || r.Forced != nil || r.hasFailed() {
+	if r.Alloc.Terminal() || r.Orphan || r.Fenced || r.Forced != nil || r.failureStopsTasks() {
 		return true
 	}
 	for i, t := range r.Tasks {

@@ -56,6 +56,8 @@ var setupSteps = []func(*taskSetup, context.Context) error{
 	(*taskSetup).configure,
 	(*taskSetup).checkHostAccess,
 	(*taskSetup).deferOwnerToDriver,
+	(*taskSetup).shareIPC,
+	(*taskSetup).mountTerminationLog,
 }
 
 // setUpTask creates and fills the directories of the i-th task, and builds its driver.Task. Its
@@ -131,7 +133,7 @@ func (s *taskSetup) makeDirs(context.Context) error {
 	if !s.spec.UsesClusterData() {
 		return nil
 	}
-	return s.dirs.MountSecrets(s.spec.Name, s.task.User, l.SecretsMode, s.spec.Resources.SecretsMB)
+	return s.dirs.MountSecrets(s.spec.Name, s.task.User, l.SecretsMode, s.spec.Resources.SecretsMB, s.alloc.Group().Pod)
 }
 
 // writePayload writes the dispatch payload, if the task requests it.

@@ -120,8 +120,14 @@ func (s *taskSetup) attachVolume(m cluster.VolumeMount, v nodevolumes.TaskVolume
 		}
 		s.fsGroupVolumes[m.Volume] = v
 	}
+	isOpenToPod := s.alloc.Group().Pod && v.Files.IsWorldWritable(v.HostVolume) // as a claim's volume is
+	if isOpenToPod && !s.isRemapped() {
+		if err := v.Files.HideFromHost(v.HostVolume); err != nil {
+			return err
+		}
+	}
 	if name != "." {
-		if attached.Source, err = s.pinSubpath(v, name, writable, request == nil || hasFSGroup); err != nil {
+		if attached.Source, err = s.pinSubpath(v, name, writable, request == nil || hasFSGroup || isOpenToPod); err != nil {
 			return fmt.Errorf("subpath %q: %w", name, err)
 		}
 	}

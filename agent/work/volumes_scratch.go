@@ -3,6 +3,8 @@
 package work
 
 import (
+	"errors"
+
 	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
 	"github.com/cluster/cluster/cluster"
 )
@@ -12,13 +14,17 @@ func (s *taskSetup) attachScratch(m cluster.VolumeMount, v cluster.ScratchVolume
 	if limit := groupMemoryLimitMB(s.alloc); limit > 0 && (v.SizeMB == 0 || v.SizeMB > limit) {
 		v.SizeMB = limit // the files outlive the task that they were charged to
 	}
-	remapped := s.spec.HasImage() && s.node.Drivers["docker"].Attributes["driver.docker.userns"] != "" // see pathAccess
-	if err := s.dirs.CreateScratch(v, remapped); err != nil {
+	if err := s.dirs.CreateScratch(v, s.isRemapped()); err != nil {
 		return err
 	}
 	// The zero Manager knows no volume, so the directory is never given to the task's user.
 	source := nodevolumes.TaskVolume{HostVolume: cluster.HostVolume{Name: v.Name, Path: s.dirs.Scratch(v.Name)}, Files: new(nodevolumes.Manager)}
 	return s.attachVolume(m, source, true)
+}
+
+// isRemapped reports whether the engine mounts as another user; see pathAccess.
+func (s *taskSetup) isRemapped() bool {
+	return s.spec.HasImage() && s.node.Drivers["docker"].Attributes["driver.docker.userns"] != ""
 }
 
 // groupMemoryLimitMB returns the memory that the allocation's tasks may use together, or 0 if one of
@@ -35,9 +41,10 @@ func groupMemoryLimitMB(a *cluster.Allocation) (total int) {
 	return total
 }
 
-// unmountScratch frees the memory of a finished allocation's scratch volumes.
+// unmountScratch frees the memory of a finished allocation's scratch volumes and shared IPC.
 func (n *Node) unmountScratch(r *allocRunner) {
-	if err := n.allocDir(r.id).UnmountScratch(r.record().group().ScratchVolumes); err != nil {
+	dirs := n.allocDir(r.id)
+	if err := errors.Join(dirs.UnmountScratch(r.record().group().ScratchVolumes), dirs.RemoveIPC()); err != nil {
 		r.log.Warn("cannot free the memory of a finished allocation's scratch volumes", "err", err)
 	}
 }

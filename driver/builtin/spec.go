@@ -187,7 +187,7 @@ func (d *Driver) buildSpec(t driver.Task, c docker.Container, img image.Image) (
 	}
 	b := &container.Spec{
 		Layers: img.Layers, Scratch: d.Scratch(t.ID), ReadOnly: h.ReadonlyRootfs,
-		Groups: h.GroupAdd, Capabilities: caps, ShmSize: h.ShmSize, Sysctls: h.Sysctls,
+		Groups: h.GroupAdd, Capabilities: caps, ShmSize: h.ShmSize, Sysctls: h.Sysctls, IPCNamespace: t.IPCNamespace,
 		MachinePIDs: h.PidMode == "host", MachineIPC: h.IpcMode == "host", MachineCgroups: h.CgroupnsMode == "host",
 		Places:  []string{"/.dockerenv"}, // programs use it to detect that they run in a container
 		Offline: h.NetworkMode == "none" && !c.Joins, Init: h.Init != nil && *h.Init,

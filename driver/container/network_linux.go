@@ -31,19 +31,23 @@ var checkNetworkSupport = sync.OnceValue(func() (err error) {
 	return err
 })
 
+// joinNamespace moves this thread into the namespace that is mounted on a file.
+func joinNamespace(path string, kind int) error {
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	if err = unix.Setns(fd, kind); err == unix.EINVAL { // the file exists, but no namespace is mounted on it
+		return errors.New("it no longer exists and must be recreated")
+	}
+	return err
+}
+
 // join moves this thread into the network namespace and sets its host name.
 func (n Network) join() error {
 	if n.Namespace != "" {
-		fd, err := unix.Open(n.Namespace, unix.O_RDONLY|unix.O_CLOEXEC, 0)
-		if err != nil {
-			return fmt.Errorf("join the allocation's network %s: %w", n.Namespace, err)
-		}
-		defer unix.Close(fd)
-		err = unix.Setns(fd, unix.CLONE_NEWNET)
-		if err == unix.EINVAL { // the file exists, but no namespace is mounted on it
-			err = errors.New("it no longer exists and must be recreated")
-		}
-		if err != nil {
+		if err := joinNamespace(n.Namespace, unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("join the allocation's network %s: %w", n.Namespace, err)
 		}
 	}

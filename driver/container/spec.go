@@ -84,6 +84,8 @@ type Spec struct {
 	MachinePIDs    bool `json:",omitempty"`
 	MachineIPC     bool `json:",omitempty"`
 	MachineCgroups bool `json:",omitempty"`
+	// IPCNamespace is the path of an IPC namespace to join, instead of a new one.
+	IPCNamespace string `json:",omitempty"`
 	// Offline gives the container a network namespace with only loopback. Without Offline or
 	// Network.Namespace, it uses the host network.
 	Offline bool `json:",omitempty"`

@@ -202,6 +202,11 @@ func (v Isolation) unshareNamespaces() error {
 	if err := unix.Unshare(namespaces); err != nil {
 		return fmt.Errorf("set the container's host name: %w", err)
 	}
+	if b.IPCNamespace != "" {
+		if err := joinNamespace(b.IPCNamespace, unix.CLONE_NEWIPC); err != nil {
+			return fmt.Errorf("join the allocation's IPC namespace: %w", err)
+		}
+	}
 	if err := v.Network.join(); err != nil {
 		return err
 	}

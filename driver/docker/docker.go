@@ -232,6 +232,9 @@ func (d *Driver) start(ctx context.Context, t driver.Task, notice func(string), 
 		if err := d.ensurePauseContainer(ctx, t); err != nil {
 			return fmt.Errorf("start task %q: %w", t.Name, err)
 		}
+		if t.IPCNamespace != "" {
+			create.HostConfig.IpcMode = container.IpcMode(create.HostConfig.NetworkMode) // the pause container's
+		}
 	}
 	if err := d.createAndStart(ctx, t, create, attachTo, notice); err != nil {
 		return err

@@ -27,7 +27,7 @@ import (
 // This file joins containers to their allocation's network. Docker Engine creates container
 // networks itself, but lets one container join the network of another. Each allocation with an
 // agent-created network therefore has a pause container, which only enters that network. Tasks join
-// it when they start. If it dies, the next start recreates it.
+// it when they start, and those of a pod also its IPC namespace. If it dies, the next start recreates it.
 
 // labelNetwork marks pause containers, which are not tasks.
 const labelNetwork = "cluster.network"
@@ -75,7 +75,8 @@ func (d *Driver) ensurePauseContainer(ctx context.Context, t driver.Task) error 
 	}
 	defer release()
 	found, err := d.inspect(ctx, pauseContainerName(t.AllocID))
-	if err == nil && found.Config.Labels[labelNetwork] != "" && found.State.Running && sameFile(netnsPath(found), t.Network.Namespace) {
+	if err == nil && found.Config.Labels[labelNetwork] != "" && found.State.Running && sameFile(netnsPath(found), t.Network.Namespace) &&
+		(t.IPCNamespace == "" || found.HostConfig.IpcMode.IsShareable()) {
 		return nil
 	}
 	if err == nil {
@@ -117,7 +118,7 @@ func (d *Driver) createPauseContainer(ctx context.Context, t driver.Task) (strin
 			Labels: map[string]string{labelNetwork: t.AllocID.String(), labelAlloc: t.AllocID.String(), labelNode: t.NodeID.String()},
 		},
 		HostConfig: &container.HostConfig{
-			NetworkMode: "none", ReadonlyRootfs: true, LogConfig: container.LogConfig{Type: "none"},
+			NetworkMode: "none", IpcMode: container.IPCModeShareable, ReadonlyRootfs: true, LogConfig: container.LogConfig{Type: "none"},
 			Mounts: []mount.Mount{{Type: mount.TypeBind, Source: t.Network.Namespace, Target: pauseNetnsPath}},
 			// setns needs only SYS_ADMIN. SELinux would not let a container open the namespace
 			// file.

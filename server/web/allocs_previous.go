@@ -1,4 +1,4 @@
-// This file implements the lookup of previous allocations, for ephemeral disk migration.
+// This file implements the lookup of previous allocations, for ephemeral disk migration and the start order.
 
 package web
 
@@ -6,12 +6,13 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
 
 // readPreviousAllocs returns the previous allocations whose data an allocation of the calling node
-// may start with.
+// may start with, followed by the others that it must wait for.
 func readPreviousAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	var req api.SelfPreviousAllocsRequest
 	if err := decodeJSON("forebears", r.body, &req); err != nil {
@@ -22,7 +23,15 @@ func readPreviousAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 		return readResult{}, cluster.Errorf(cluster.CodeInvalid, "list previous allocations: the allocation is not on this node")
 	}
 	return readResult{[]state.Key{state.JobAllocsKey(alloc.Namespace(), alloc.JobID())}, func(meta api.Meta) (any, error) {
-		return api.SelfPreviousAllocsResponse{Index: meta.Index, Line: cluster.PreviousAllocs(alloc, sn.Alloc, sn.Node)}, nil
+		line := cluster.PreviousAllocs(alloc, sn.Alloc, sn.Node)
+		if g := alloc.Group(); g != nil && g.Recreates() {
+			for _, other := range scheduler.Outdated(alloc, slices.Collect(sn.AllocsByJob(alloc.Namespace(), alloc.JobID()))) {
+				awaited := cluster.NewPreviousAlloc(other, sn.Node(other.NodeID))
+				awaited.Outdated = true
+				line = append(line, awaited)
+			}
+		}
+		return api.SelfPreviousAllocsResponse{Index: meta.Index, Line: line}, nil
 	}}, nil
 }
 

@@ -15,23 +15,14 @@ import (
 // means half of the host's memory. Only the agent's user can reach the volume on the host, unless open
 // is set. It is safe for concurrent use.
 func (d Dir) CreateScratch(v cluster.ScratchVolume, open bool) error {
-	if err := os.MkdirAll(d.ScratchRoot(), 0o700); err != nil {
+	if err := d.makeScratchRoot(open); err != nil {
 		return err
 	}
-	parent, err := os.Open(d.ScratchRoot())
+	unlock, err := d.lockScratch()
 	if err != nil {
 		return err
 	}
-	defer parent.Close()
-	if err := fstree.RetryInterrupted(func() error { return unix.Flock(int(parent.Fd()), unix.LOCK_EX) }); err != nil {
-		return fmt.Errorf("lock %s: %w", parent.Name(), err)
-	}
-	defer unix.Flock(int(parent.Fd()), unix.LOCK_UN) // a forked process may have a copy of the descriptor
-	if open {
-		if err := parent.Chmod(0o711); err != nil {
-			return err
-		}
-	}
+	defer unlock()
 	dir, mode, gid := d.Scratch(v.Name), uint32(0o777), os.Getegid()
 	if v.FSGroup != nil {
 		mode, gid = mode|unix.S_ISGID, *v.FSGroup
@@ -51,6 +42,22 @@ func (d Dir) CreateScratch(v cluster.ScratchVolume, open bool) error {
 		return errors.New("the agent may not mount a tmpfs: run it as root, or remove memory = true")
 	}
 	return err
+}
+
+// lockScratch excludes the other tasks of the allocation.
+func (d Dir) lockScratch() (unlock func(), err error) {
+	parent, err := os.Open(d.ScratchRoot())
+	if err != nil {
+		return nil, err
+	}
+	if err := fstree.RetryInterrupted(func() error { return unix.Flock(int(parent.Fd()), unix.LOCK_EX) }); err != nil {
+		parent.Close()
+		return nil, fmt.Errorf("lock %s: %w", parent.Name(), err)
+	}
+	return func() {
+		unix.Flock(int(parent.Fd()), unix.LOCK_UN) // a forked process may have a copy of the descriptor
+		parent.Close()
+	}, nil
 }
 
 // mkdirAtomically creates a directory that never exists with another mode or group, even after a crash.

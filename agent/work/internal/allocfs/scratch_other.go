@@ -13,3 +13,9 @@ func (d Dir) CreateScratch(cluster.ScratchVolume, bool) error { return errors.Er
 
 // UnmountScratch does nothing on this platform.
 func (d Dir) UnmountScratch([]cluster.ScratchVolume) error { return nil }
+
+// CreateIPC is not supported on this platform.
+func (d Dir) CreateIPC(bool) (namespace, shm string, err error) { return "", "", errors.ErrUnsupported }
+
+// RemoveIPC does nothing on this platform.
+func (d Dir) RemoveIPC() error { return nil }

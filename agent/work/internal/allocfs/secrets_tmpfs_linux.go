@@ -13,7 +13,7 @@ const defaultSecretsMB = 1
 
 // MountSecrets mounts a tmpfs on the task's secrets directory, so that secrets never reach a disk.
 // It does nothing if this process may not mount. megabytes is the size limit; 0 means 1.
-func (d Dir) MountSecrets(task, owner string, mode os.FileMode, megabytes int) error {
+func (d Dir) MountSecrets(task, owner string, mode os.FileMode, megabytes int, executable bool) error {
 	dir := d.Secrets(task)
 	if os.Geteuid() != 0 || isMountPoint(dir) {
 		return nil
@@ -23,7 +23,11 @@ func (d Dir) MountSecrets(task, owner string, mode os.FileMode, megabytes int) e
 		uid, gid = 0, 0
 	}
 	options := fmt.Sprintf("size=%dm,mode=%o,uid=%d,gid=%d", max(megabytes, defaultSecretsMB), uint32(mode), uid, max(gid, 0))
-	err := mountTmpfs(dir, unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, options)
+	flags := uintptr(unix.MS_NOSUID | unix.MS_NODEV)
+	if !executable {
+		flags |= unix.MS_NOEXEC
+	}
+	err := mountTmpfs(dir, flags, options)
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) { // root in an unprivileged container: use a plain directory
 		return nil
 	}

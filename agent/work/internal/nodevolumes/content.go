@@ -74,6 +74,14 @@ func (m *Manager) OwnsFiles(v cluster.HostVolume) bool {
 	return m.store != nil && m.store.OwnsFiles(v.ID)
 }
 
+// IsWorldWritable is volume.Manager.IsWorldWritable for any volume.
+func (m *Manager) IsWorldWritable(v cluster.HostVolume) bool {
+	return m.store != nil && m.store.IsWorldWritable(v.ID)
+}
+
+// HideFromHost is volume.Manager.HideFromHost for a volume that IsWorldWritable.
+func (m *Manager) HideFromHost(v cluster.HostVolume) error { return m.store.HideFromHost(v.ID) }
+
 // ShareIfNew is volume.Manager.ShareIfNew for any volume.
 func (m *Manager) ShareIfNew(v cluster.HostVolume) error {
 	if m.store == nil {

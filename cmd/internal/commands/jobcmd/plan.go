@@ -168,7 +168,10 @@ func describeUpdate(g *cluster.TaskGroup, updates cluster.DesiredUpdates, placem
 	}
 	text := are(updates.DestructiveUpdate, "allocation", "allocations") + " replaced"
 	canaries := are(updates.Canary, "canary", "canaries")
-	if g.Ordered && updates.DestructiveUpdate > 1 {
+	if g.Recreates() {
+		return text + ". All old allocations stop first, because the update strategy is recreate."
+	}
+	if g.HasStableIndexes() && updates.DestructiveUpdate > 1 {
 		text += ", 1 at a time from the highest index"
 	} else if updates.DestructiveUpdate > uint64(g.Update.MaxParallel) {
 		text += fmt.Sprintf(", %d at a time", g.Update.MaxParallel)

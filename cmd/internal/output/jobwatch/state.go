@@ -248,7 +248,7 @@ func (s *State) AllocResult() Result {
 		missing = missing || good[g.Name] < t.Desired
 	}
 	ended := !slices.ContainsFunc(rollout.OfVersion(s.Job, s.Allocs), func(a api.AllocListStub) bool {
-		return !a.ClientStatus.Terminal() || !a.FollowupEvalID.IsZero() && !s.isPastDeadline(s.Job.Group(a.TaskGroup))
+		return !a.ClientStatus.Terminal() || s.awaitsReschedule(a) && !s.isPastDeadline(s.Job.Group(a.TaskGroup))
 	})
 	if s.IsUnchanged() && !s.hasOpenEvals() && (!missing || failed > 0) {
 		v := Result{Done: true, Text: fmt.Sprintf("Nothing was started: job %q has already completed and is unchanged: `%s` runs it again", s.Job.ID, s.RestartCommand)}
@@ -280,6 +280,14 @@ func (s *State) AllocResult() Result {
 			Text: fmt.Sprintf("Job %q failed: %d of %d allocations failed", s.Job.ID, failed, total)}
 	}
 	return Result{}
+}
+
+// awaitsReschedule reports whether the allocation has a follow-up evaluation that has not run. That replaces
+// it, unless its group has failed as a whole meanwhile.
+func (s *State) awaitsReschedule(a api.AllocListStub) bool {
+	g := s.Job.Group(a.TaskGroup)
+	hasRun := func(e *cluster.Evaluation) bool { return e.ID == a.FollowupEvalID && e.Done() }
+	return !a.FollowupEvalID.IsZero() && (g == nil || !g.Pod || !slices.ContainsFunc(s.Evals, hasRun))
 }
 
 // groupPastDeadline returns a group whose deadline has passed before it was complete, or nil. complete
