@@ -182,6 +182,8 @@ type Volume struct {
 
 	// Size is the capacity in bytes that a new volume gets if its class is replicated, or 0.
 	Size int64 `json:",omitempty"`
+	// Mode is the mode of a new volume's directory, such as 0777; "" means the default.
+	Mode string `json:",omitempty"`
 }
 
 // FileKind is what a local path refers to.

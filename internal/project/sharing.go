@@ -109,6 +109,7 @@ func (v *Volume) StorageArgs() (args []string) {
 		}
 	}
 	add("-class", v.Class)
+	add("-mode", v.Mode)
 	add("-access", v.Access)
 	add("-failover", string(v.Failover))
 	return args

@@ -36,6 +36,7 @@ const (
 	PodImageMissing PodStatus = "ErrImagePull"
 	PodTerminating  PodStatus = "Terminating"
 	PodCompleted    PodStatus = "Completed"
+	PodStopped      PodStatus = "Stopped" // before it could complete
 	PodFailed       PodStatus = "Error"
 	PodUnknown      PodStatus = "Unknown"
 )
@@ -68,6 +69,8 @@ func NewPod(g *cluster.TaskGroup, a api.AllocListStub) (p Pod) {
 	switch {
 	case a.ClientStatus == cluster.ClientLost || a.ClientStatus == cluster.ClientUnknown:
 		p.Status, p.Ready = PodUnknown, 0
+	case a.ClientStatus == cluster.ClientComplete && a.DesiredStatus != cluster.DesiredRun && g.Pod:
+		p.Status = PodStopped
 	case a.ClientStatus == cluster.ClientComplete:
 		p.Status = PodCompleted
 	case a.ClientStatus == cluster.ClientFailed:

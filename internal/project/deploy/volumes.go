@@ -137,6 +137,8 @@ func (a *applier) createVolumes(ctx context.Context) error {
 		v := &cluster.Volume{Namespace: a.config.Namespace, Name: step.Name, NodeID: step.CreateOn, Class: step.Class}
 		if step.Path != "" {
 			v.Parameters = map[string]string{"mode": project.PathVolumeMode}
+		} else if wanted := a.bundle.Volumes[step.Name]; step.IsNew() && wanted != nil && wanted.Mode != "" {
+			v.Parameters = map[string]string{"mode": wanted.Mode}
 		}
 		if change := step.Replication; change != nil { // the replicas select the class
 			v.ReplicationSpec, v.RequestedCapacityMinBytes, v.Class = &change.To.ReplicationSpec, change.To.Size, ""

@@ -8,10 +8,12 @@ import (
 	"encoding/json"
 	"maps"
 	"math"
+	"path"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/text/hclblock"
 )
@@ -33,9 +35,12 @@ func (b *jobBuilder) container(c field, initOrder int) *hclblock.Block {
 	if t.taskName != "" && !dnsLabelShape().MatchString(t.taskName) {
 		c.get("name").fail("invalid name: use up to 63 lowercase letters, digits and dashes")
 	}
-	c.ignore("terminationMessagePath", "terminationMessagePolicy", "stdinOnce", "resizePolicy")
+	c.ignore("terminationMessagePolicy", "stdinOnce", "resizePolicy") // a diagnosis shows the logs anyway
 	t.task = new(hclblock.Block).Block("task", t.taskName).Put("driver", "docker")
 	t.task.Put("grace_period", max(b.pod.get("terminationGracePeriodSeconds").seconds(30), time.Second))
+	if file := c.get("terminationMessagePath").str(); file != "" && file != cluster.DefaultTerminationLog && b.podRules {
+		t.task.Put("termination_log", path.Join("/", file))
+	}
 	isSidecar := initOrder > 0 && restartsAlways(c)
 	if initOrder > 0 {
 		t.task.Block("lifecycle").Put("hook", "prestart").Put("order", initOrder).Set("sidecar", isSidecar)

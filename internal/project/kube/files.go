@@ -114,9 +114,6 @@ func (t *taskBuilder) mountFiles(m field, v *podVolume, subpath, target string) 
 			continue
 		}
 		t.rendered[destination] = true
-		if f.mode&0o111 != 0 && strings.HasPrefix(dir, "secrets/") && f.ref.Kind == ConfigMap {
-			m.warn("%s cannot be executed, because its volume also has a Secret: mount the ConfigMap on its own", f.path)
-		}
 		template := t.task.Block("template").Put("destination", destination).Put("change_mode", "noop")
 		if t.fsGroup >= 0 {
 			template.Put("gid", t.fsGroup)

@@ -16,6 +16,10 @@ func annotated(manifests, annotations string) string {
 }
 
 func TestServices(t *testing.T) {
+	onePod := func(selector string) string {
+		return obj(Service, "s", "spec: {ports: [{port: 80}], selector: {"+selector+"}}") +
+			workloadWith(StatefulSet, "db", "", "", "") + workloadWith(StatefulSet, "other", "", "", "")
+	}
 	service := func(name, spec string) string { return obj(Service, name, "spec: {selector: {app: web}, "+spec+"}") }
 	balancer := func(annotations string) string {
 		return annotated(service("s", "type: LoadBalancer, ports: [{port: 80}]"), annotations) + web("", "")
@@ -43,8 +47,12 @@ func TestServices(t *testing.T) {
 		{name: "TLS at the load balancer", manifests: balancer("service.beta.kubernetes.io/aws-load-balancer-ssl-cert: arn"), want: want("unprotected …TLS is not terminated")},
 		{name: "firewall of the load balancer", manifests: balancer("service.beta.kubernetes.io/aws-load-balancer-security-groups: sg"), want: want("unprotected …not enforced")},
 		{name: "public load balancer", manifests: balancer("service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing, load-balancer.hetzner.cloud/use-private-ip: 'true'")},
-		{name: "ExternalName", manifests: obj(Service, "db", "spec: {type: ExternalName, externalName: db.example.org.}") + web("", ""), want: want(`alias "db" { target = "db.example.org" }`)},
-		{name: "one pod of a workload", manifests: obj(Service, "s", "spec: {selector: {statefulset.kubernetes.io/pod-name: db-0}}"), want: want("warning …pods do not have the label", "!yet")},
+		{name: "ExternalName", manifests: obj(Service, "db", "spec: {type: ExternalName, externalName: db.example.org.}") + web("", ""), want: want(`alias "db" { target = "db.example.org" }`, "warning …only the pods of namespace default")},
+		{name: "one pod by name", manifests: onePod("statefulset.kubernetes.io/pod-name: db-1"), want: want(`job "db" …alias "s" { index = 1 port`, `!job "other" …alias`)},
+		{name: "one pod by index", manifests: onePod("app: db, apps.kubernetes.io/pod-index: '0'"), want: want(`job "db" …alias "s" { index = 0 port`, `!job "other" …alias`)},
+		{name: "a name and another index", manifests: onePod("statefulset.kubernetes.io/pod-name: db-1, apps.kubernetes.io/pod-index: '0'"), want: want("warning …no workload's pods", "!alias")},
+		{name: "one pod with an older node", manifests: onePod("statefulset.kubernetes.io/pod-name: db-1"), cluster: Cluster{FeatureLevel: 2},
+			want: want("warning …pods do not have the label", "warning a node runs version 0.4.0", "!alias", "!yet")},
 		{name: "no workload", manifests: webService, want: want("warning …no workload's pods have these labels")},
 	})
 }

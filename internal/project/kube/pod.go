@@ -88,6 +88,9 @@ func (b *jobBuilder) network(containers []field) {
 		b.hostPorts(nil, containers)
 		return
 	}
+	if dnsPolicy == "Default" {
+		policy.warn("has no effect: the pod resolves the names of Services too, and then asks the node's DNS servers; to skip them, use None")
+	}
 	n := b.group.Block("network").Put("mode", "bridge").Put("hostname", b.expression(hostname))
 	n.Block("attach", network).Put("domain", clusterDomain).Set("subdomain", subdomain)
 	config := b.pod.get("dnsConfig")
@@ -97,7 +100,9 @@ func (b *jobBuilder) network(containers []field) {
 	}
 	dns := n.OptionalBlock("dns").Set("searches", config.get("searches").strs()).Set("options", options)
 	if servers := config.get("nameservers"); dnsPolicy == "None" {
-		dns.Set("servers", servers.strs())
+		if dns.Set("servers", servers.strs()); !servers.isSet() {
+			servers.fail("dnsPolicy None needs at least one name server")
+		}
 	} else {
 		servers.noEffect("set dnsPolicy to None to resolve external names with these servers")
 	}

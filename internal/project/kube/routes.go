@@ -179,6 +179,8 @@ func (t *translator) addRoute(r route, name, port field) {
 	switch {
 	case s.externalName != "":
 		name.warn("a route to a Service of type ExternalName is not supported, so it is left out")
+	case s.index != nil:
+		name.warn("a route to a Service that selects one pod is not supported, so it is left out: select the whole StatefulSet")
 	case i < 0:
 		port.warn("%s has no such TCP port, so the route is left out: correct the port", s.ref)
 	case slices.ContainsFunc(s.workloads, func(w *workload) bool { return s.ports[i].targetIn(w) != 0 }):

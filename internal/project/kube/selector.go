@@ -41,8 +41,11 @@ func (f field) selector() labelselector.Selector {
 	return s
 }
 
+// A StatefulSet gives these labels to its pods.
+const podNameLabel, podIndexLabel = "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index"
+
 // perPodLabels tell the pods of one workload apart in Kubernetes.
-var perPodLabels = []string{"statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "batch.kubernetes.io/job-completion-index"}
+var perPodLabels = []string{podNameLabel, podIndexLabel, "batch.kubernetes.io/job-completion-index"}
 
 // absentLabel returns a label of the selector that Kubernetes adds to pods and that they lack here, or "".
 func absentLabel(s labelselector.Selector) string {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/internal/lists"
@@ -18,6 +19,7 @@ import (
 type service struct {
 	ref             Ref
 	workloads       []*workload // those that it selects
+	index           *int        // of the only pod that it selects in them
 	ports           []servicePort
 	headless        bool
 	publishNotReady bool
@@ -69,17 +71,22 @@ func (t *translator) readService(root field) {
 	labels := selector.labels()
 	if kind == "ExternalName" {
 		s.externalName = strings.TrimSuffix(spec.get("externalName").required(), ".")
+		spec.get("type").warn("only the pods of namespace %s resolve an ExternalName Service: in others, add one too, or use %.253s", t.Namespace, s.externalName)
 		return
 	}
 	if len(labels) == 0 {
 		spec.warn("a Service without a selector leads nowhere: add one, or use the type ExternalName")
 		return
 	}
+	isCandidate := func(*workload) bool { return true }
+	if !t.Cluster.hasOlderNodes() {
+		s.index, isCandidate = takePodLabels(labels)
+	}
 	if label := absentLabel(selectorOf(labels)); label != "" {
 		selector.warn("pods do not have the label %s, so the Service leads nowhere: use a pod's name under a headless Service, such as db-0.db", label)
 		return
 	}
-	if s.workloads = t.selectWorkloads(selectorOf(labels)); len(s.workloads) == 0 {
+	if s.workloads = lists.Filter(t.selectWorkloads(selectorOf(labels)), isCandidate); len(s.workloads) == 0 {
 		selector.warn("no workload's pods have these labels, so the name does not resolve yet")
 	}
 	for _, w := range s.workloads {
@@ -91,6 +98,25 @@ func (t *translator) readService(root field) {
 		if len(s.workloads) > 0 && !slices.ContainsFunc(s.workloads, func(w *workload) bool { return p.targetIn(w) != 0 }) {
 			spec.get("ports").warn("no selected container has a port named %q, so port %d leads nowhere: correct targetPort", p.targetName, p.port)
 		}
+	}
+}
+
+// takePodLabels removes the labels from a selector that name one pod of a StatefulSet. It returns that pod's
+// index, or nil without such labels, and which workloads have the pod.
+func takePodLabels(labels map[string]string) (index *int, hasPod func(*workload) bool) {
+	name, byName := labels[podNameLabel]
+	ordinal, byIndex := labels[podIndexLabel]
+	if !byName && !byIndex {
+		return nil, func(*workload) bool { return true }
+	}
+	delete(labels, podNameLabel)
+	delete(labels, podIndexLabel)
+	if !byName {
+		name = "pod-" + ordinal
+	}
+	owner, i := cutOrdinal(name)
+	return &i, func(w *workload) bool {
+		return w.object.Kind == StatefulSet && owner != "" && (!byName || w.object.Name == owner) && (!byIndex || ordinal == strconv.Itoa(i))
 	}
 }
 
@@ -209,6 +235,9 @@ func (b *jobBuilder) aliases() {
 			continue
 		}
 		alias := b.group.Block("alias", s.ref.Name).Set("headless", s.headless).Set("publish_not_ready", s.publishNotReady)
+		if s.index != nil {
+			alias.Put("index", *s.index)
+		}
 		for _, p := range ports {
 			alias.Block("port").Set("name", p.name).Put("port", p.port).Put("to", p.targetIn(b.workload)).Put("protocol", p.protocol).Set("node_ports", p.nodePorts)
 		}

@@ -50,7 +50,15 @@ type Cluster struct {
 	// KeepsRoutes means that the servers pass DeclaredRoutes to the ingress, so that no job has to deny the
 	// requests for a route without a backend.
 	KeepsRoutes bool
+	// FeatureLevel is what all servers and nodes support, or 0 if that is unknown; see api.JobFeatures.
+	FeatureLevel int
 }
+
+// podLevel is the feature level of the job settings that give pods the rules of Kubernetes.
+const podLevel = 3
+
+// hasOlderNodes reports whether jobs must do without the settings of podLevel.
+func (c Cluster) hasOlderNodes() bool { return c.FeatureLevel > 0 && c.FeatureLevel < podLevel }
 
 // Result is a translated namespace.
 type Result struct {
@@ -137,6 +145,10 @@ func (s *Source) Run(record project.Record) *Result {
 		if !o.Kind.IsWorkload() && o.Applied {
 			t.root(o).reportUnread()
 		}
+	}
+	if s.Cluster.hasOlderNodes() && slices.ContainsFunc(t.workloads, func(w *workload) bool { return w.object.Applied }) {
+		t.problems = append(t.problems, Problem{Text: "a node runs version 0.4.0, so pods are updated, restarted and retried " +
+			"by the rules of that version, which differ from those of Kubernetes: run `cluster upgrade`"})
 	}
 	t.result.Problems, t.result.Accepted = t.problems, t.accepted
 	return t.result

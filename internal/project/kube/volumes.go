@@ -31,9 +31,8 @@ type podVolume struct {
 	typ      volumeType
 	readOnly bool
 	mounted  bool
-	written  bool  // a mount is writable
-	users    []int // the runAsUser of each container that mounts it; -1 is the image's user
-	chowned  bool  // one of them seems to set its owner or mode
+	written  bool // a mount is writable
+	chowned  bool // a container that mounts it seems to set its owner or mode
 
 	files []file
 
@@ -141,7 +140,6 @@ func (t *taskBuilder) mounts() {
 		}
 		readOnly = readOnly || v.readOnly
 		v.mounted, v.written = true, v.written || !readOnly
-		v.users = append(v.users, t.container.get("securityContext", "runAsUser").or(t.pod.get("securityContext", "runAsUser")).int(-1))
 		v.chowned = v.chowned || setsOwner().Match(t.container.node.Get("command").JSON()) || setsOwner().Match(t.container.node.Get("args").JSON())
 		switch v.typ {
 		case fileVolume:
@@ -200,7 +198,6 @@ func (b *jobBuilder) volumeBlocks() {
 				block.Put("fs_group_change", "on_root_mismatch")
 			}
 			b.requestVolumes(v)
-			b.warnOfOwner(v)
 		}
 	}
 	if len(b.job.BoundVolumes()) > 0 || len(b.job.HostPaths) > 0 { // they decide the node of all replicas
@@ -218,17 +215,10 @@ func (b *jobBuilder) ownedByGroup(volume *hclblock.Block) bool {
 	return b.fsGroup >= 0
 }
 
-// warnOfOwner reports a volume that containers could write to in Kubernetes, but perhaps not here. A new
-// volume belongs to its first user alone, whereas common provisioners give it mode 0777.
+// warnOfOwner reports a host path that containers could write to in Kubernetes, but perhaps not here.
 func (b *jobBuilder) warnOfOwner(v *podVolume) {
-	c, f := v.claim, b.pod.get("securityContext", "fsGroup")
-	isNew := v.typ == persistentVolume && c.share == nil && !b.Cluster.Volumes[c.name] && !b.Cluster.Volumes[replicaVolume(c.name, 0)]
-	switch {
-	case !v.written || v.chowned:
-	case b.fsGroup >= 0 && c.isLocal && v.typ == hostVolume:
-		f.warn("it does not change the files in %s: give group %d write access to them on the node", c.hostPath, b.fsGroup)
-	case b.fsGroup < 0 && isNew && slices.Min(v.users) != slices.Max(v.users):
-		f.warn("containers with different users mount %q, and a new volume admits only the first and root: set fsGroup", v.name)
+	if v.written && !v.chowned && b.fsGroup >= 0 && v.claim.isLocal {
+		b.pod.get("securityContext", "fsGroup").warn("it does not change the files in %s: give group %d write access to them on the node", v.claim.hostPath, b.fsGroup)
 	}
 }
 
@@ -272,6 +262,9 @@ func (b *jobBuilder) requestVolumes(v *podVolume) {
 	}
 }
 
+// claimMode is the mode of a claim's new volume, as on k3s. Many images start as root and change their user.
+const claimMode = "0777"
+
 func (b *jobBuilder) requestVolume(v *podVolume, c *claim, name string) {
 	if slices.Contains(b.job.Volumes, name) {
 		return
@@ -279,7 +272,9 @@ func (b *jobBuilder) requestVolume(v *podVolume, c *claim, name string) {
 	volume := &project.Volume{Name: name, Share: c.share, Size: c.size, External: c.external, Backup: c.backup}
 	_, shared := b.record.Shared[name]
 	if !b.Cluster.Volumes[name] {
-		volume.Class = c.class
+		if volume.Class = c.class; c.share == nil {
+			volume.Mode = claimMode
+		}
 	} else if !slices.Contains(b.record.Volumes, name) {
 		volume.External, volume.Share = true, nil
 	}

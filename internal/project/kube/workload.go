@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/text/hclblock"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // workload is what other objects need to know about a workload.
@@ -71,6 +72,9 @@ type jobBuilder struct {
 	count    int // of allocations
 	declared int // the count that the manifests give, whatever an autoscaler has done since
 	restart  string
+	// podRules means that the job gets the settings of podLevel. It does from the first change that replaces
+	// its pods, so that an upgrade alone does not.
+	podRules bool
 
 	name        text // of a pod
 	fsGroup     int  // -1 if there is none
@@ -97,8 +101,11 @@ func (t *translator) translateWorkload(w *workload) {
 		b.jobMeta[project.MetaRevision] = strconv.Itoa(revision)
 	}
 	b.group = new(hclblock.Block).Block("group", o.JobID)
+	b.job.CanBackOff, b.podRules = true, t.Offline || slices.Contains(t.record.Backoff, o.JobID)
+	b.group.Set("pod", b.podRules)
 	b.use(o.Ref)
 	b.annotations()
+	b.reloader()
 	b.controller()
 	b.translatePod()
 	b.root.Put("meta", b.jobMeta)
@@ -123,6 +130,9 @@ func (b *jobBuilder) annotations() {
 	}
 	var all strings.Builder
 	for _, a := range b.meta.get("annotations").entries() {
+		if a.key() == multusAnnotation {
+			a.noEffect("the pod gets no further interface: for an address on a LAN, use a job file with a macvlan block")
+		}
 		if isChecksum(a.key()) {
 			b.followsData = true
 		} else {
@@ -132,6 +142,25 @@ func (b *jobBuilder) annotations() {
 	if all.Len() > 0 {
 		b.jobMeta["kube_annotations"] = shortHash(all.String())
 	}
+}
+
+const multusAnnotation = "k8s.v1.cni.cncf.io/networks"
+
+// reloaderAnnotation matches those with which Reloader replaces a workload's pods when their data changes.
+var reloaderAnnotation = lazy.Regexp(`^((configmap|secret)\.)?reloader\.stakater\.com/(auto|reload|search)$`)
+
+// reloader makes any change of a mounted ConfigMap or Secret replace the pods. A job from version 0.4.0
+// starts to follow its files with their next change.
+func (b *jobBuilder) reloader() {
+	own := b.translator.root(b.object).get("metadata", "annotations")
+	asks := func(a field) bool { return reloaderAnnotation().MatchString(a.key()) && a.isSet() }
+	if !slices.ContainsFunc(slices.Concat(own.entries(), b.meta.get("annotations").entries()), asks) {
+		return
+	}
+	isChanging := func(o *Object) bool {
+		return (o.Kind == ConfigMap || o.Kind == Secret) && slices.Contains(o.Affects, b.job.ID)
+	}
+	b.followsData = b.followsData || b.podRules || !b.Cluster.hasOlderNodes() && slices.ContainsFunc(b.Objects, isChanging)
 }
 
 // controller translates the settings that depend on the workload's kind.
@@ -225,7 +254,11 @@ func (b *jobBuilder) deployment(minReady time.Duration) {
 	deadline := b.spec.get("progressDeadlineSeconds").seconds(int(defaultProgressDeadline / time.Second))
 	strategy := b.spec.get("strategy")
 	if strategy.get("type").oneOf("RollingUpdate", "Recreate") == "Recreate" {
-		b.update(b.declared, true, minReady, deadline)
+		if b.podRules {
+			b.update(1, true, minReady, deadline).Put("strategy", cluster.StrategyRecreate)
+		} else {
+			b.update(b.declared, true, minReady, deadline)
+		}
 		return
 	}
 	surge := strategy.get("rollingUpdate", "maxSurge").share("25%", b.declared, math.Ceil)
@@ -253,14 +286,16 @@ func (b *jobBuilder) statefulSet(minReady time.Duration) {
 	for _, key := range []string{"whenDeleted", "whenScaled"} {
 		b.spec.get("persistentVolumeClaimRetentionPolicy", key).noEffect("only `cluster kube delete --volumes` deletes volumes", "Retain")
 	}
-	b.update(1, true, minReady, defaultProgressDeadline)
+	if update := b.update(1, true, minReady, defaultProgressDeadline); b.podRules {
+		update.Put("strategy", cluster.StrategyStateful)
+	}
 }
 
-// update extends the deadline by the longest time that the probes allow for a start.
-func (b *jobBuilder) update(parallel int, stopFirst bool, minReady, deadline time.Duration) {
+// update adds the update block. It extends the deadline by the longest time that the probes allow for a start.
+func (b *jobBuilder) update(parallel int, stopFirst bool, minReady, deadline time.Duration) *hclblock.Block {
 	minReady = max(minReady, minHealthyTime)
 	deadline = max(deadline, minReady+b.startupAllowance()+10*time.Second)
-	b.group.Block("update").Put("max_parallel", max(parallel, 1)).Set("stop_first", stopFirst).
+	return b.group.Block("update").Put("max_parallel", max(parallel, 1)).Set("stop_first", stopFirst).
 		Put("min_healthy_time", minReady).Put("healthy_deadline", deadline).Put("progress_deadline", deadline+time.Minute)
 }
 
@@ -272,7 +307,7 @@ func (b *jobBuilder) batch() {
 		b.spec.get("ttlSecondsAfterFinished").noEffect("a finished Job stays until `kube delete` or `kube apply --prune` removes it")
 	}
 	for _, key := range []string{"podFailurePolicy", "successPolicy", "backoffLimitPerIndex", "maxFailedIndexes"} {
-		b.spec.get(key).noEffect("each pod is retried up to backoffLimit times, and all must succeed")
+		b.spec.get(key).noEffect("every failure counts toward backoffLimit, and all pods must succeed")
 	}
 	parallelism := b.spec.get("parallelism").intIn(1, 0, maxReplicas)
 	b.count = b.spec.get("completions").intIn(parallelism, 0, maxReplicas)
@@ -296,12 +331,18 @@ func (b *jobBuilder) batch() {
 
 func (b *jobBuilder) backoffLimit() int { return min(b.spec.get("backoffLimit").int(6), 10_000) }
 
-const backoffDelay = 10 * time.Second
+// The delay before a Job's next pod doubles between these values.
+const backoffDelay, maxBackoffDelay = 10 * time.Second, 10 * time.Minute
 
 func (b *jobBuilder) reschedule(attempts int) {
 	r := b.group.Block("reschedule").Put("attempts", attempts).Put("unlimited", false)
-	if attempts > 0 {
-		r.Put("interval", forever).Put("delay", backoffDelay).Put("delay_function", "constant")
+	if attempts == 0 {
+		return
+	}
+	if r.Put("interval", forever).Put("delay", backoffDelay); b.podRules {
+		r.Put("delay_function", "exponential").Put("max_delay", maxBackoffDelay)
+	} else {
+		r.Put("delay_function", "constant")
 	}
 }
 
@@ -328,7 +369,7 @@ const (
 
 // restartDelay adds the delays to a restart block, and returns it. constant is for a job without backoff.
 func (b *jobBuilder) restartDelay(r *hclblock.Block, constant time.Duration) *hclblock.Block {
-	if b.job.CanBackOff = true; !slices.Contains(b.record.Backoff, b.job.ID) {
+	if !b.podRules {
 		return r.Put("delay", constant)
 	}
 	return r.Put("delay", firstRestartDelay).Put("max_delay", maxRestartDelay).Put("reset_after", backoffReset)

@@ -60,7 +60,7 @@ func (s *session) items(namespace string, f filter) (all []item, _ error) {
 
 func (s *session) podItem(p kubedeploy.Pod) item {
 	phase := cmp.Or(map[deploy.PodStatus]string{deploy.PodPending: "Pending", deploy.PodInitializing: "Pending", deploy.PodImageMissing: "Pending",
-		deploy.PodCompleted: "Succeeded", deploy.PodFailed: "Failed", deploy.PodUnknown: "Unknown"}[p.Status], "Running")
+		deploy.PodCompleted: "Succeeded", deploy.PodFailed: "Failed", deploy.PodStopped: "Failed", deploy.PodUnknown: "Unknown"}[p.Status], "Running")
 	return item{Ref: kube.Ref{Kind: kube.Pod, Name: p.Name}, namespace: p.Alloc.Namespace,
 		columns: [][2]string{{"Ready", fmt.Sprintf("%d/%d", p.Ready, p.Containers)}, {"Status", string(p.Status)}, {"Restarts", strconv.Itoa(p.Restarts)},
 			{"Age", termfmt.Duration(s.App.Now().Sub(time.Unix(0, p.Alloc.CreateTime)).Round(time.Second))}, {"Node", p.Alloc.NodeName}, {"Allocation", p.Alloc.ID.Short()}},

@@ -179,9 +179,11 @@ func (d *Deployer) readFacts(ctx context.Context, n *Namespace) error {
 	for _, c := range classes {
 		facts.StorageClasses = append(facts.StorageClasses, c.Name)
 	}
-	if facts.KeepsRoutes, err = d.keepsRoutes(ctx, n.Name); err != nil {
+	features, err := d.jobFeatures(ctx, n.Name)
+	if err != nil {
 		return err
 	}
+	facts.KeepsRoutes, facts.FeatureLevel = features.DeclaredRoutes, features.Level
 	if n.jobs, err = listJobs(ctx, d.Client, n.Name); err != nil {
 		return err
 	}

@@ -60,11 +60,11 @@ func (d *Deployer) checkHosts(ctx context.Context, n *Namespace) (problems []kub
 	return problems, err
 }
 
-// keepsRoutes returns kube.Cluster.KeepsRoutes.
-func (d *Deployer) keepsRoutes(ctx context.Context, namespace string) (bool, error) {
+// jobFeatures returns the zero value if the token may not read them, or the servers are too old.
+func (d *Deployer) jobFeatures(ctx context.Context, namespace string) (api.JobFeatures, error) {
 	features, _, err := d.Client.JobFeatures(ctx, api.Query{Namespace: namespace})
 	if code := cluster.CodeOf(err); code == cluster.CodeForbidden || code == cluster.CodeNotFound {
-		return false, nil
+		return api.JobFeatures{}, nil
 	}
-	return features.DeclaredRoutes, err
+	return features, err
 }
