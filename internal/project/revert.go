@@ -99,6 +99,23 @@ func KeepingNode(target, current *cluster.Job) *cluster.Job {
 	return &next
 }
 
+// KeepingRoutes returns an earlier version of a Kubernetes workload's job with the routes, Services and
+// network policy of the current version. It returns target itself if that has them.
+func KeepingRoutes(target, current *cluster.Job) *cluster.Job {
+	next := *target
+	next.TaskGroups = slices.Clone(target.TaskGroups)
+	for i := range next.TaskGroups {
+		g := &next.TaskGroups[i]
+		if now := current.Group(g.Name); now != nil {
+			g.Services, g.Aliases, g.NetworkPolicy = now.Services, now.Aliases, now.NetworkPolicy
+		}
+	}
+	if cluster.Diff(target, &next, false).Type == cluster.DiffNone {
+		return target
+	}
+	return &next
+}
+
 // withCurrentPins implements KeepingNode for one group. An earlier pin stays if only the earlier version
 // needs that host. A name and an ID always come from the same version, because they could contradict.
 func withCurrentPins(earlier, current []cluster.Constraint, needsHost bool) (kept []cluster.Constraint) {

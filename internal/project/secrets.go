@@ -27,6 +27,17 @@ func (j *Job) ChangedItems(stored map[string]string) (keys []string) {
 	return keys
 }
 
+// ItemValues returns the values of the job's items that a deployment stores, by key.
+func (j *Job) ItemValues() map[string]string {
+	values := map[string]string{}
+	for key, item := range j.Items {
+		if !item.External {
+			values[key] = item.Value
+		}
+	}
+	return values
+}
+
 // MergeOwnItems returns the stored items with own added. With prune, it leaves out the other items
 // that an earlier call added.
 func MergeOwnItems(stored, own map[string]string, prune bool) map[string]string {

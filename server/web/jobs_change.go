@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/internal/text/bytesize"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects"
@@ -71,16 +73,28 @@ func (h *apiHandler) revertJob(r *request) (writeResult, error) {
 		if old == nil {
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "job %q in namespace %q at version %d not found", job.ID, job.Namespace, req.JobVersion)
 		}
-		if obstacle := projects.RevertObstacles(sn, h.variables.keys.Open, job)[old.Version]; obstacle != "" {
+		source, warning := sn.Submission(r.namespace, r.arg, req.JobVersion), ""
+		if name, isWorkload := projects.WorkloadProject(sn, h.variables.keys.Open, job); isWorkload {
+			if !project.RunsOnlyOnce(job) {
+				if result, err := h.revertWorkload(r, name, old); cluster.CodeOf(err) != cluster.CodeForbidden {
+					return result, err
+				}
+				warning = kubedeploy.UnrestoredWarning(job.ID)
+			}
+			if next := project.KeepingRoutes(old, job); next != old {
+				old, source = next, nil
+			}
+		}
+		if obstacle := projects.CopyObstacle(sn, h.variables.keys.Open, old, job); obstacle != "" {
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "revert job %q to version %d: %s", job.ID, old.Version, obstacle)
 		}
-		return h.registerVersion(r, job, old, sn.Submission(r.namespace, r.arg, req.JobVersion))
+		return h.registerVersion(r, job, old, source, warning)
 	})
 }
 
 // registerVersion registers an old version again with its source, unless the job has changed since
-// it was read.
-func (h *apiHandler) registerVersion(r *request, job, version *cluster.Job, source *state.Submission) (writeResult, error) {
+// it was read. The response has the warning.
+func (h *apiHandler) registerVersion(r *request, job, version *cluster.Job, source *state.Submission, warning string) (writeResult, error) {
 	next := *version
 	next.Status, next.StatusDescription, next.Stable, next.VersionTag = "", "", false, nil
 	preserveAutoscaledCounts(h.Core.Snapshot(), &next, job)
@@ -104,7 +118,9 @@ func (h *apiHandler) registerVersion(r *request, job, version *cluster.Job, sour
 	if err != nil {
 		return writeResult{}, err
 	}
-	return registerResult(result), nil
+	response := registerResponse(result)
+	response.Warnings = warning
+	return writeResult{response, result.Index}, nil
 }
 
 // newJobEval returns an evaluation for a job change, or nil for a periodic or parameterized job.

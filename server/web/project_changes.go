@@ -12,6 +12,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -21,6 +22,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/internal/routes"
+	"github.com/cluster/cluster/server/state"
 )
 
 // projectChangeTimeout limits each wait for a project's lock, and for its services to start.
@@ -52,15 +54,28 @@ type projectChange struct {
 	engines []*deploy.Engine
 }
 
-func (h *projectHandler) openProjectChange(r *request) (*projectChange, error) {
+// newProjectChange returns a change without engines. router is the whole API.
+func (h *handlerBase) newProjectChange(r *request, router http.Handler) (*projectChange, error) {
 	caller := r.caller
 	caller.By = cluster.ID{}
-	client, err := api.New(api.Config{Address: "http://localhost", Token: caller.Token, HTTP: &http.Client{Transport: callerTransport{h.router, caller}}})
+	client, err := api.New(api.Config{Address: "http://localhost", Token: caller.Token, HTTP: &http.Client{Transport: callerTransport{router, caller}}})
 	if err != nil {
 		return nil, err
 	}
-	c := &projectChange{ProjectChange: api.ProjectChange{Jobs: []string{}, Values: map[string][]string{}}, client: client, query: api.Query{Namespace: r.namespace}}
-	p, meta, err := client.Project(r.Context(), r.arg, c.query)
+	user, err := h.authenticate(h.Core.Snapshot(), r.caller)
+	if err != nil {
+		return nil, err
+	}
+	return &projectChange{ProjectChange: api.ProjectChange{Jobs: []string{}, Values: map[string][]string{}}, client: client,
+		query: api.Query{Namespace: r.namespace}, user: user.name}, nil
+}
+
+func (h *projectHandler) openProjectChange(r *request) (*projectChange, error) {
+	c, err := h.newProjectChange(r, h.router)
+	if err != nil {
+		return nil, err
+	}
+	p, meta, err := c.client.Project(r.Context(), r.arg, c.query)
 	if err != nil {
 		return nil, err
 	}
@@ -70,11 +85,6 @@ func (h *projectHandler) openProjectChange(r *request) (*projectChange, error) {
 	if p.Sync == api.SyncRunning && r.route != api.ProjectDown {
 		return nil, cluster.Errorf(cluster.CodeRejected, "project %q is being deployed: wait for that, or end it with `%s`", r.arg, r.project().Command("cancel"))
 	}
-	user, err := h.authenticate(h.Core.Snapshot(), r.caller)
-	if err != nil {
-		return nil, err
-	}
-	c.user = user.name
 	var names []string
 	for _, job := range projects.Jobs(h.Core.Snapshot(), r.project()) {
 		if name := job.Meta[cluster.MetaComposeProject]; !slices.Contains(names, name) {
@@ -113,16 +123,21 @@ func (c *projectChange) noteEvent(event deploy.Event) {
 	}
 }
 
-// changeProject calls change for each engine. An error of the engine itself is the user's to resolve.
+// withCode gives a code to an error of the engine itself, which is the user's to resolve.
+func withCode(err error) error {
+	if _, coded := errors.AsType[*cluster.Error](err); err != nil && !coded {
+		return cluster.Errorf(cluster.CodeRejected, "%w", err)
+	}
+	return err
+}
+
+// changeProject calls change for each engine.
 func (h *projectHandler) changeProject(r *request, change func(*projectChange, *deploy.Engine) error) (*projectChange, error) {
 	c, err := h.openProjectChange(r)
 	for i := 0; err == nil && i < len(c.engines); i++ {
 		err = change(c, c.engines[i])
 	}
-	if _, coded := errors.AsType[*cluster.Error](err); err != nil && !coded {
-		err = cluster.Errorf(cluster.CodeRejected, "%w", err)
-	}
-	return c, err
+	return c, withCode(err)
 }
 
 // selectJobs returns the engine's jobs that match.
@@ -182,18 +197,17 @@ func (h *projectHandler) rollBackProject(r *request) (any, error) {
 			}
 		}
 		request := deploy.RollbackRequest{Jobs: target.Jobs}
-		if h.hasKubeJobs(r, engine) {
-			if request.Secrets, err = c.readSecrets(r.Context()); err != nil {
-				return err
-			}
-		}
 		var plan *deploy.Rollback
-		err = deploy.RetryStale(func() (err error) {
-			if plan, err = engine.PlanRollback(r.Context(), request); err != nil || req.DryRun {
-				return err
-			}
-			return engine.RollBack(r.Context(), plan, deploy.ApplyOptions{Detach: true, Timeout: projectChangeTimeout})
-		})
+		if h.hasKubeJobs(r, engine) {
+			plan, err = c.rollBackWorkloads(r.Context(), c.newDeployer(), r.arg, request, req.DryRun)
+		} else {
+			err = deploy.RetryStale(func() (err error) {
+				if plan, err = engine.PlanRollback(r.Context(), request); err != nil || req.DryRun {
+					return err
+				}
+				return engine.RollBack(r.Context(), plan, deploy.ApplyOptions{Detach: true, Timeout: projectChangeTimeout})
+			})
+		}
 		if err == nil {
 			c.Jobs, c.Stateful, c.Warnings = append(c.Jobs, plan.Jobs...), append(c.Stateful, plan.Stateful...), append(c.Warnings, plan.Warnings...)
 			maps.Copy(c.Values, plan.Values)
@@ -212,13 +226,61 @@ func (h *projectHandler) rollBackProject(r *request) (any, error) {
 	return c.ProjectChange, err
 }
 
-// readSecrets returns the values of the namespace's Kubernetes Secrets that the caller may read.
-func (c *projectChange) readSecrets(ctx context.Context) (map[string]string, error) {
-	secrets, err := kubedeploy.NewStore(c.client, c.query.Namespace).List(ctx, kube.Secret)
-	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden {
-		return nil, err
+func (c *projectChange) newDeployer() *kubedeploy.Deployer {
+	return &kubedeploy.Deployer{Client: c.client, Holder: c.user, LockTimeout: projectChangeTimeout,
+		OnEvent: func(_ string, event deploy.Event) { c.noteEvent(event) }}
+}
+
+// rollBackWorkloads rolls back a project's Kubernetes workloads together with their jobs.
+func (c *projectChange) rollBackWorkloads(ctx context.Context, d *kubedeploy.Deployer, name string, r deploy.RollbackRequest, dryRun bool) (done *deploy.Rollback, _ error) {
+	err := deploy.RetryStale(func() error {
+		plan, err := d.PlanRollback(ctx, kubedeploy.RollbackRequest{Namespace: c.query.Namespace, Project: name, RollbackRequest: r})
+		if err != nil {
+			return err
+		}
+		if done = plan.Rollback; dryRun {
+			return nil
+		}
+		return d.RollBack(ctx, plan, kubedeploy.ApplyOptions{Detach: true, Timeout: projectChangeTimeout})
+	})
+	return done, err
+}
+
+// revertLockTimeout limits each wait of a revert for a lock. Clients expect a write to return at once.
+const revertLockTimeout = 10 * time.Second
+
+// revertWorkload is revertJob for the job of a stored Kubernetes workload in the named project.
+func (h *apiHandler) revertWorkload(r *request, name string, version *cluster.Job) (writeResult, error) {
+	c, err := h.newProjectChange(r, h)
+	if err != nil {
+		return writeResult{}, err
 	}
-	return kube.SecretItems(secrets), nil
+	d := c.newDeployer()
+	d.LockTimeout = revertLockTimeout
+	plan, err := c.rollBackWorkloads(r.Context(), d, name, deploy.RollbackRequest{Only: []string{version.ID}, RestoreStop: true,
+		Jobs: map[string]api.ProjectJobVersion{version.ID: {Version: version.Version, CreateIndex: version.CreateIndex}}}, false)
+	if err != nil {
+		return writeResult{}, withCode(err)
+	}
+	sn := h.Core.Snapshot()
+	job := sn.Job(version.Namespace, version.ID)
+	if job == nil {
+		return writeResult{}, jobNotFound()
+	}
+	warnings := append(c.Warnings, plan.Warnings...)
+	if len(plan.Jobs) == 0 {
+		warnings = append(warnings, fmt.Sprintf("the job is unchanged, because version %d has the same pod template, and Secrets, Services, routes and policies "+
+			"keep their current content: apply the earlier manifests to restore them", version.Version))
+	}
+	result := state.Result{Index: sn.Index(), JobModifyIndex: job.JobModifyIndex}
+	for eval := range sn.EvalsByJob(job.Namespace, job.ID) {
+		if len(plan.Jobs) > 0 && eval.JobModifyIndex == job.JobModifyIndex && eval.TriggeredBy == cluster.TriggerJobRegister {
+			result.EvalID = eval.ID
+		}
+	}
+	response := registerResponse(result)
+	response.Warnings = strings.Join(warnings, "\n")
+	return writeResult{response, result.Index}, nil
 }
 
 func (h *projectHandler) downProject(r *request) (any, error) {
@@ -262,8 +324,7 @@ func (h *projectHandler) releaseRoutes(r *request, c *projectChange) error {
 
 // deleteKubeObjects deletes a project's stored objects with their jobs, as `kube delete -p` does.
 func (c *projectChange) deleteKubeObjects(ctx context.Context, key projects.Key) error {
-	d := &kubedeploy.Deployer{Client: c.client, Holder: c.user, LockTimeout: projectChangeTimeout,
-		OnEvent: func(_ string, event deploy.Event) { c.noteEvent(event) }}
+	d := c.newDeployer()
 	selection := kubedeploy.Selection{Namespace: key.Namespace, Project: key.Name, Matches: func(o *kube.Object) bool { return o.Project == key.Name }}
 	return deploy.RetryStale(func() error {
 		plan, err := d.PlanDelete(ctx, []kubedeploy.Selection{selection}, false)

@@ -57,7 +57,7 @@ func TestRollbackGivesAWorkloadTheCurrentSecret(t *testing.T) {
 	w.putItems("nomad/jobs/shop-web", "db.password", "old", "other.key", "x", "compose/items", "db.password other.key")
 	w.deployShop(workload, "web", "db.password")
 	w.deployShop(workload, "web", "other.key")
-	w.expect("", "PUT /v1/job/shop-web/revert", `{"JobVersion": 0}`, 400, "cluster project rollback shop")
+	w.expect("deployer", "PUT /v1/job/shop-web/revert", `{"JobVersion": 0}`, 400, "current values of its Secrets")
 	w.expect("", "PUT /v1/project/shop/rollback", "", 200, `"Jobs":["shop-web"],"Revision":1,"Warnings":["Secrets`)
 	w.expect("", "GET /v1/var/nomad/jobs/shop-web", "", 200, `"db.password":"new"`)
 }

@@ -31,9 +31,13 @@ type RollbackRequest struct {
 	KeepImpossible bool
 	// LiveItems are written back to the variables of the jobs that are not kept. It may be nil.
 	LiveItems LiveItems
-	// Secrets has the current values of Kubernetes Secrets, which the earlier versions get; see
-	// project.CurrentSecrets. If it is nil, they keep those that they have.
-	Secrets map[string]string
+	// RestoreStop also returns a job to being stopped or not, as reverting it does.
+	RestoreStop bool
+	// Translate translates the earlier manifest of a Kubernetes workload with the current objects. It returns nil
+	// if that is not known. The job's earlier version then gets the current routes and policies, and the values
+	// in Secrets; see project.CurrentSecrets. Without Translate, jobs return to their versions as they were.
+	Translate func(jobID string, record project.Record) *project.Bundle
+	Secrets   map[string]string
 }
 
 // Rollback is the plan for a rollback.
@@ -91,8 +95,8 @@ func (e *Engine) PlanRollback(ctx context.Context, r RollbackRequest) (*Rollback
 	if err := runSteps(ctx, p.planJobs, p.keepDependencies, p.restorePins, p.restoreRoutes); err != nil {
 		return nil, err
 	}
-	if !r.KeepImpossible && slices.ContainsFunc(p.plan.Jobs, func(id string) bool { return current[id].Meta[cluster.MetaKubeObject] != "" }) {
-		p.warnf("Secrets, mounted ConfigMaps and the other stored Kubernetes objects keep their current content: apply the earlier manifests to restore them")
+	if r.Translate != nil && r.Only == nil && len(p.plan.Jobs)+len(p.plan.Restored) > 0 {
+		p.warnf("Secrets, claims, Services, routes, policies and mounted ConfigMaps keep their current content: apply the earlier manifests to restore them")
 	}
 	slices.Sort(p.plan.Jobs)
 	slices.Sort(p.plan.Kept)
@@ -152,8 +156,12 @@ func (p *rollbackPlanner) planJobs(ctx context.Context) error {
 		obstacles = append(obstacles, fmt.Sprintf(project.ObstacleRenamed, missing[0], p.plan.stops[0]))
 	}
 	if len(obstacles) > 0 {
-		return cluster.Errorf(cluster.CodeRejected, "roll back project %q: %s. Nothing was changed: choose a newer revision, or deploy the earlier files again",
-			p.config.Name, strings.Join(obstacles, "; "))
+		subject := p.subject + ": "
+		if p.request.Only != nil {
+			subject = ""
+		}
+		return cluster.Errorf(cluster.CodeRejected, "roll back %s%s. Nothing was changed: choose a newer revision, or deploy the earlier files again",
+			subject, strings.Join(obstacles, "; "))
 	}
 	return nil
 }
@@ -233,13 +241,48 @@ func (p *rollbackPlanner) admit(job *cluster.Job, stateful bool) bool {
 	return true
 }
 
-func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *cluster.Job) (obstacle string, _ error) {
+// translate returns the job that replaces an earlier version of a Kubernetes workload. source is nil unless it
+// was made from the manifest; see RollbackRequest.Translate. It then has the earlier images, and the current
+// record's other decisions.
+func (p *rollbackPlanner) translate(target, current *cluster.Job) (job *cluster.Job, source *project.Job, obstacle string) {
+	if p.request.Translate == nil {
+		return target, nil, ""
+	}
+	record := p.record.Clone()
+	for _, t := range project.Tasks(target) {
+		image := project.TaskImage(t) // a single job runs whichever pushed image has its tag
+		if name := record.PinName(image.Reference, referenceOf(current, t.Name)); name != "" && (image.Content == "" || p.request.Only == nil) {
+			record.Images[name] = image
+		}
+	}
+	bundle := p.request.Translate(target.ID, record)
+	if bundle == nil {
+		return project.KeepingRoutes(target, current), nil, ""
+	}
+	source = bundle.Job(target.ID)
+	job, problems := (&translation{Engine: p.Engine}).parseJob(source)
+	for _, problem := range slices.Concat(bundle.Problems, problems) {
+		if problem.Fatal && problem.Service == target.ID {
+			return nil, nil, problem.Text
+		}
+	}
+	job.Stop, job.Datacenters, job.NodePool = target.Stop, current.Datacenters, current.NodePool // the servers have set the last two
+	return job, source, ""
+}
+
+func (p *rollbackPlanner) planVersion(ctx context.Context, version, current *cluster.Job) (obstacle string, _ error) {
+	target, source, obstacle := p.translate(version, current)
+	if obstacle != "" {
+		return obstacle, nil
+	}
 	next := target.KeepingScaled(current).Spec()
 	stateful := p.changesData(current) || p.changesData(target)
-	if stateful {
+	if stateful && source == nil {
 		next = project.KeepingNode(next, current)
 	}
-	next.Stop, next.HostAccess = current.Stop && !p.record.HasStopped(current), current.HostAccess
+	if next.HostAccess = current.HostAccess; !p.request.RestoreStop {
+		next.Stop = current.Stop && !p.record.HasStopped(current)
+	}
 	differs := cluster.Diff(current, next, false).Type != cluster.DiffNone
 	if differs && project.RunsOnlyOnce(current) {
 		p.warnf("%s has already run, and its earlier version does not run again", current.Meta[cluster.MetaKubeObject])
@@ -253,8 +296,12 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 		}
 	}
 	var secrets map[string]string
-	if differs && p.request.Secrets != nil {
-		secrets = project.CurrentSecrets(target, current, stored.Items, p.request.Secrets)
+	if differs && p.request.Translate != nil {
+		if source == nil {
+			secrets = project.CurrentSecrets(target, current, stored.Items, p.request.Secrets)
+		} else {
+			secrets = source.ItemValues()
+		}
 		stored.Items = project.MergeOwnItems(stored.Items, secrets, false)
 	}
 	if differs && !(stateful && p.request.KeepStateful) {
@@ -265,7 +312,7 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 			return obstacle, err
 		}
 	}
-	if !differs && target != current {
+	if !differs && version != current {
 		p.plan.Restored = append(p.plan.Restored, target.ID)
 	}
 	live := p.request.LiveItems[target.ID]
@@ -285,7 +332,12 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 		p.plan.Values[target.ID] = names
 	}
 	p.targets[target.ID] = target
-	if p.plan.record.RestoreJob(target, current, stored.Items); !differs {
+	if source == nil {
+		p.plan.record.RestoreJob(target, current, stored.Items)
+	} else if len(source.Items) > 0 {
+		p.plan.record.WithSecrets = lists.AppendUnique(p.plan.record.WithSecrets, target.ID)
+	}
+	if !differs {
 		return "", nil
 	}
 	switch stopped := p.dependencyThatStaysStopped(target.ID); {
@@ -298,12 +350,15 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 	default:
 		p.warnf("job %q runs again, in its earlier version", target.ID)
 	}
-	submission, err := p.submission(ctx, target)
-	if err != nil {
-		return "", err
+	v := &jobVersion{next: next, current: current}
+	var err error
+	if source != nil {
+		v.submission = &api.JobSubmission{Source: string(source.HCL), Format: "hcl2"}
+	} else if target == version { // otherwise the text has the earlier routes
+		v.submission, err = p.submission(ctx, target)
 	}
-	p.plan.versions = append(p.plan.versions, &jobVersion{next, current, submission})
-	return "", nil
+	p.plan.versions = append(p.plan.versions, v)
+	return "", err
 }
 
 // dependencyThatStaysStopped returns a job that the given one needs, directly or not, and that a person has
@@ -384,8 +439,12 @@ func (p *rollbackPlanner) restorePins(ctx context.Context) error {
 		for _, t := range project.Tasks(p.targets[id]) {
 			image := project.TaskImage(t)
 			name := record.PinName(image.Reference, referenceOf(p.current[id], t.Name))
-			if pin := record.Images[name]; name != "" && image.Content == "" && pin.Reference != image.Reference && !inUse[pin.Reference] {
+			switch pin := record.Images[name]; {
+			case name == "" || image.Content != "" || pin.Reference == image.Reference:
+			case !inUse[pin.Reference]:
 				restored[name] = image
+			case p.request.Translate != nil:
+				p.warnf("another job runs the newer digest of %s, which job %q gets again with its next change: roll back both, or put the digest into the manifest", name, id)
 			}
 		}
 		for _, image := range p.record.PushedImagesOf(p.targets[id]) {

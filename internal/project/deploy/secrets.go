@@ -52,11 +52,9 @@ func (t *translation) readSecrets(ctx context.Context, j *selectedJob) (err erro
 
 // items returns the content for the job's variable. With prune, it leaves out the items of other versions.
 func (j *selectedJob) items(prune bool) map[string]string {
-	own := map[string]string{}
+	own := j.ItemValues()
 	for key, item := range j.Items {
-		if !item.External {
-			own[key] = item.Value
-		} else if j.oneOff {
+		if item.External && j.oneOff {
 			own[key] = j.external[key]
 		}
 	}

@@ -24,6 +24,9 @@ const (
 	Unchanged  Action = "unchanged"
 	Pruned     Action = "pruned"
 	Deleted    Action = "deleted"
+	Scaled     Action = "scaled"
+	Restarted  Action = "restarted"
+	RolledBack Action = "rolled back"
 )
 
 // Change is what happens to one object.

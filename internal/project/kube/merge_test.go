@@ -166,3 +166,20 @@ func TestImmutableDataCannotChange(t *testing.T) {
 	h.apply(chartHeader+obj(Secret, "a", frozen), MergeOptions{})
 	h.expect(chartHeader+obj(Secret, "a", "immutable: true, data: {a: Yw==}"), MergeOptions{}, "secret/a unchanged [a]")
 }
+
+func TestRollbackKeepsClaimTemplatesAndState(t *testing.T) {
+	version := func(n string) *Object {
+		objects, _ := load(t, workloadWith(StatefulSet, "db", "replicas: "+n+", volumeClaimTemplates: [claim-"+n+"], selector: labels-"+n+",", "", "args: [release-"+n+"]"))
+		objects[0].Origin = n
+		return objects[0]
+	}
+	current := version("2")
+	for templateOnly, replicas := range map[bool]string{false: "1", true: "2"} {
+		got := current.RolledBack(version("1"), templateOnly)
+		spec := got.Root.Get("spec")
+		if !got.SameTemplate(version("1")) || spec.Str("selector") != "labels-1" || spec.Str("replicas") != replicas ||
+			spec.All("volumeClaimTemplates")[0].Text != "claim-2" || got.Origin != "2" || !current.SameContent(version("2")) {
+			t.Errorf("templateOnly = %t: got %s from origin %s", templateOnly, got.Root.JSON(), got.Origin)
+		}
+	}
+}

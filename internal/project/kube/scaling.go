@@ -40,10 +40,10 @@ func (t *translator) readAutoscaler(root field) {
 	f := spec.get("scaleTargetRef")
 	f.ignore("apiVersion")
 	switch target := (Ref{Kind(f.get("kind").required()), f.get("name").required()}); {
-	case !slices.Contains([]Kind{Deployment, StatefulSet, ReplicaSet, ReplicationController}, target.Kind):
+	case !target.Kind.IsScalable():
 		f.warn("has no effect: only a Deployment, StatefulSet, ReplicaSet or ReplicationController can be scaled")
 	case target.Kind == StatefulSet && t.objects[target] != nil && len(t.objects[target].Root.All("spec", "volumeClaimTemplates")) > 0:
-		f.warn("has no effect, because only `cluster kube apply` creates the volumes of further pods: set replicas instead")
+		f.warn("has no effect, because an autoscaler does not create the volumes of further pods: set replicas, or run `cluster kube scale`")
 	case t.autoscalers[target] != nil:
 		f.fail("%s scales this workload too: remove one of the two", t.autoscalers[target].ref)
 	default:

@@ -123,7 +123,7 @@ func (e *Edit) addRevision(next api.ProjectRevision) {
 	r := Revision{ProjectRevision: next, Specs: map[string]string{}}
 	r.Number, r.Time, r.Jobs = last.Number+1, e.Now, map[string]api.ProjectJobVersion{}
 	for _, job := range Jobs(e.sn, e.Key) {
-		if to := e.history.find(next.RollbackTo); to != nil && job.Stop && !to.has(job) {
+		if to := e.history.find(next.RollbackTo); to != nil && job.Stop && to.Specs[job.ID] == "" {
 			continue // the rollback has stopped it
 		}
 		if r.Jobs[job.ID], r.Specs[job.ID] = versionOf(job), specDigest(job); !last.has(job) {

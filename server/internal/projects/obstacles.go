@@ -58,19 +58,40 @@ func RevertObstacles(sn *state.Snapshot, open vars.Open, job *cluster.Job) map[u
 	}
 	obstacles := map[uint64]string{}
 	for _, v := range sn.JobVersions(job.Namespace, job.ID) {
-		needed := in.record.PushedImagesOf(v)
-		for i := range needed {
-			needed[i].Content = "" // a job runs whichever image has its tag
-		}
-		switch missing := project.DescribeMissing(project.MissingValues(v, in.items, false), in.missingImage(job.Namespace, needed)); {
-		case v.Version == job.Version:
-		case missing != "":
-			obstacles[v.Version] = missing + ": choose a newer version, or deploy the earlier files again"
-		case project.HasStaleSecrets(v, job, in.items):
-			obstacles[v.Version] = fmt.Sprintf("it may not have the current values of its Secrets: use `%s`, which reads them", keyOf(job).Command("rollback"))
+		if obstacle := in.revertObstacle(v, job, project.RunsOnlyOnce(job)); obstacle != "" && v.Version != job.Version {
+			obstacles[v.Version] = obstacle
 		}
 	}
 	return obstacles
+}
+
+// CopyObstacle returns why an earlier version of a job cannot be registered again as it is, or "".
+func CopyObstacle(sn *state.Snapshot, open vars.Open, version, job *cluster.Job) string {
+	if in := readInputs(sn, open, job); in != nil {
+		return in.revertObstacle(version, job, true)
+	}
+	return ""
+}
+
+// revertObstacle returns "" if there is none. copied means that the version gets no new values of its Secrets.
+func (in *jobInputs) revertObstacle(version, job *cluster.Job, copied bool) string {
+	needed := in.record.PushedImagesOf(version)
+	for i := range needed {
+		needed[i].Content = "" // a job runs whichever image has its tag
+	}
+	switch missing := project.DescribeMissing(project.MissingValues(version, in.items, false), in.missingImage(job.Namespace, needed)); {
+	case missing != "":
+		return missing + ": choose a newer version, or deploy the earlier files again"
+	case copied && project.HasStaleSecrets(version, job, in.items):
+		return "it may not have the current values of its Secrets: apply the earlier manifest, or use a token that may apply manifests"
+	}
+	return ""
+}
+
+// WorkloadProject returns the project that has deployed a job from a Kubernetes workload. ok is false for
+// other jobs, including those from converted files.
+func WorkloadProject(sn *state.Snapshot, open vars.Open, job *cluster.Job) (name string, ok bool) {
+	return keyOf(job).Name, job.Meta[cluster.MetaKubeObject] != "" && readInputs(sn, open, job) != nil
 }
 
 // Revisions returns a project's revisions, newest first, each with its Obstacle.

@@ -62,7 +62,8 @@ func jobRevert(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "revert", Short: "roll back a job to an earlier version", Args: "ID VERSION|TAG", MinArgs: 2, MaxArgs: 2,
 		Long: "The earlier version is submitted under a new version number and deployed like any other update.\n" +
-			"The command monitors the deployment.\n\n" +
+			"The command monitors the deployment. A Kubernetes workload gets its earlier manifest, with the current\n" +
+			"Secrets, Services, routes and policies.\n\n" +
 			"Exit status: 0 success, 1 error, 2 not placed or failed, 130 interrupted (the deployment\n" +
 			"continues).",
 		Example: "cluster job revert web 3\ncluster job revert web golden",
@@ -80,6 +81,12 @@ func jobRevert(app *cli.App) *cli.Command {
 			resp, err := client.RevertJob(c.Ctx(), api.JobRevertRequest{JobID: key.ID, JobVersion: wanted.Version, EnforcePriorVersion: &versions[0].Version}, q)
 			if err != nil {
 				return err
+			}
+			for warning := range strings.Lines(resp.Warnings) {
+				c.Out.Warn("%s", strings.TrimSpace(warning))
+			}
+			if resp.EvalID.IsZero() && !wanted.IsTemplate() { // a warning says that the job is unchanged
+				return nil
 			}
 			return monitorJobChange(c, client, key, resp.EvalID)
 		}),

@@ -51,14 +51,7 @@ func kubeApply(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if s.printPlan(c.Bool("dry-run")); c.Bool("dry-run") {
-				return nil
-			}
-			if err := s.apply(); err != nil {
-				return err
-			}
-			s.recordRevisions()
-			return nil
+			return s.deployPlan()
 		},
 	})
 }
@@ -114,6 +107,18 @@ func (s *session) makePlan(planner func() (*kubedeploy.Plan, error)) (err error)
 	return err
 }
 
+// deployPlan prints the plan and, without --dry-run, applies it and adds it to the history.
+func (s *session) deployPlan() error {
+	if s.printPlan(s.Bool("dry-run")); s.Bool("dry-run") {
+		return nil
+	}
+	if err := s.apply(); err != nil {
+		return err
+	}
+	s.recordRevisions()
+	return nil
+}
+
 // recordRevisions adds the applied plan to the history of each project that has jobs in it.
 func (s *session) recordRevisions() {
 	for _, n := range s.plan.Namespaces {
@@ -154,13 +159,19 @@ func (s *session) confirmAndApply() error {
 			}
 			confirmed[c] = true
 		}
-		return s.deployer.Apply(s.Ctx(), s.plan, kubedeploy.ApplyOptions{Detach: !s.Bool("wait"), Timeout: s.Duration("timeout")})
+		return s.deployer.Apply(s.Ctx(), s.plan, s.applyOptions())
 	})
 }
 
+func (s *session) applyOptions() kubedeploy.ApplyOptions {
+	return kubedeploy.ApplyOptions{Detach: !s.Bool("wait"), Timeout: s.Duration("timeout")}
+}
+
 // apply carries out the plan, and explains a failure.
-func (s *session) apply() error {
-	err := s.confirmAndApply()
+func (s *session) apply() error { return s.explainFailure(s.confirmAndApply()) }
+
+// explainFailure adds a diagnosis and an exit status to the error of a wait for workloads.
+func (s *session) explainFailure(err error) error {
 	if errors.Is(err, deploy.ErrStoppedWaiting) {
 		s.Out.Line("Stopped waiting. Workloads that have started keep running: see `cluster kube get`")
 		return &cli.ExitStatus{Status: exitcode.Interrupted}

@@ -27,16 +27,16 @@ import (
 func Command(app *cli.App) *cli.Command {
 	return cli.ParentCommand(cli.KubeCommandName, "run Kubernetes manifests, Helm charts and kustomizations",
 		kubeApply(app), kubeDiff(app), kubeGet(app), kubeLogs(app), kubeExec(app), kubeDelete(app), kubeCreate(app), kubeConvert(app),
-		replacedCommand(app, "describe", "`cluster job why NAME` explains a workload's state, and `cluster kube get KIND/NAME -o yaml` prints an object"),
-		replacedCommand(app, "rollout", "`cluster kube apply` waits for a rollout; see also `cluster job status`, `cluster job restart` and `cluster job revert`"),
-		replacedCommand(app, "scale", "change replicas and apply the manifest, or run `cluster job scale NAME COUNT`", &cli.StringFlag{Name: "replicas", Usage: "no effect"}))
+		kubeRollout(app), kubeScale(app),
+		replacedCommand(app, "describe", "`cluster job why NAME` explains a workload's state, and `cluster kube get KIND/NAME -o yaml` prints an object"))
 }
 
-// replacedCommand returns a hidden command of kubectl that only says what to use instead.
-func replacedCommand(app *cli.App, name, instead string, flags ...cli.Flag) *cli.Command {
-	return newCommand(app, cli.Spec{Name: name, Hidden: true, Short: "not supported", Long: instead, Args: "[ARGUMENT…]", MaxArgs: -1,
-		Example: "cluster kube " + name, Flags: flags,
-		Run: func(*cli.Context) error { return fmt.Errorf("`cluster kube %s` is not supported: %s", name, instead) }})
+// replacedCommand returns a hidden command of kubectl that only says what to use instead. path has the words
+// after `kube`.
+func replacedCommand(app *cli.App, path, instead string) *cli.Command {
+	return newCommand(app, cli.Spec{Name: path[strings.LastIndexByte(path, ' ')+1:], Hidden: true, Short: "not supported", Long: instead,
+		Args: "[ARGUMENT…]", MaxArgs: -1, Example: "cluster kube " + path,
+		Run: func(*cli.Context) error { return fmt.Errorf("`cluster kube %s` is not supported: %s", path, instead) }})
 }
 
 // newCommand gives -namespace the short name that it has in kubectl.
@@ -235,9 +235,9 @@ func (s *session) request() (r kubedeploy.Request, err error) {
 }
 
 // origin returns the directory of the first manifest, the kustomization or the chart. It is "" for a stream,
-// an archive and a remote source.
+// an archive and a remote source, and for a command without manifests.
 func (s *session) origin() string {
-	name := s.sourceNames()[0]
+	name := cmp.Or(append(s.sourceNames(), "-")...)
 	switch path, err := filepath.Abs(name); {
 	case name == "-" || err != nil || strings.HasPrefix(filepath.ToSlash(path), "/dev/"):
 	case isDirectory(path):

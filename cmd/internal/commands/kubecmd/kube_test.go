@@ -65,7 +65,11 @@ func TestKubectlHabits(t *testing.T) {
 		"delete pvc -l app=db --volumes": "`cluster kube delete -n default --volumes pvc NAME…`",
 		"get pvc --show-labels":          "Labels",
 		"describe pod web -n shop":       "`cluster job why NAME`",
-		"rollout restart deploy/web":     "`cluster job restart`",
+		"rollout history deploy/web":     "`cluster project history PROJECT`",
+		"rollout restart job/once":       "does not support the kind Job: use one of DaemonSet Deployment StatefulSet",
+		"scale ds/agent --replicas 2":    "does not support the kind DaemonSet",
+		"rollout undo deploy web":        "deployment/web not found",
+		"rollout status sts":             "no workload is selected",
 	} {
 		if out, _ := s.Run(strings.Fields("kube " + args)...); !strings.Contains(out, want) {
 			t.Errorf("%s: want %q in\n%s", args, want, out)

@@ -118,7 +118,7 @@ func jobRow(j project.JobStep, stage kubedeploy.Stage) []string {
 		note = "its secret values have changed: " + strings.Join(j.Restart.Names, ", ")
 	case j.Restart.Cause == project.RestartFailed || j.Restart.Cause == project.RestartUpdateFailed:
 		note = "its last run or update has failed"
-	case j.Action != project.ActionUpdate || j.Type == cluster.JobTypeBatch:
+	case j.Action != project.ActionUpdate && j.Action != project.ActionRestart || j.Type == cluster.JobTypeBatch:
 	case g.Count == 0 && j.Type != cluster.JobTypeSystem:
 		note = "all pods stop"
 	case !g.Replaced && countChanges(j.Diff):

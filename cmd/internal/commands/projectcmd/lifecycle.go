@@ -80,7 +80,8 @@ func rollbackCommand(app *cli.App) *cli.Command {
 		Long: "Without REVISION, it reverts to the last one that differs from what runs. A rollback does not restore\n" +
 			"data: an older version of a service may not read a volume that a newer one has migrated. The commit\n" +
 			"that was rolled back is not deployed again before `cluster project sync`; the next commit is.\n\n" +
-			"It also reverts interpolated and secret values, and prints their names. Kubernetes Secrets stay current.\n\n" + exitHelp,
+			"It also reverts interpolated and secret values, and prints their names. Kubernetes workloads get their\n" +
+			"earlier manifests, with the current Secrets, claims, Services, routes and policies.\n\n" + exitHelp,
 		Example: "cluster project rollback shop\ncluster project rollback -dry-run shop 3",
 		Flags:   []cli.Flag{&cli.BoolFlag{Name: "dry-run", Usage: "show the jobs that would change, and change nothing"}, detachFlag(), projectcli.YesFlag()},
 	}, rollBack)

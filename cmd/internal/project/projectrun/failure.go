@@ -94,8 +94,8 @@ func (r *run) handleFailure(ctx context.Context, d deployment, cause error) {
 		result.err = r.rollBack(ctx, &result)
 		r.reporter.setInterruptible(false)
 	}
-	if m, storesObjects := d.(*manifests); storesObjects && !result.first && len(result.kept) == 0 && result.err == nil {
-		result.err = m.deployer.Restore(ctx, m.planned)
+	if m, storesObjects := d.(*manifests); storesObjects && !result.first && result.err == nil {
+		result.err = m.deployer.Restore(ctx, m.planned, result.kept)
 	}
 	switch {
 	case ctx.Err() != nil || isTransient(result.err):

@@ -33,11 +33,24 @@ func (d *Deployer) Apply(ctx context.Context, plan *Plan, options ApplyOptions) 
 	return d.withLocks(ctx, plan.changedNamespaces(), applier{d, plan, options}.apply)
 }
 
-func (a applier) apply(ctx context.Context) error {
+// prepare refuses a stale plan, and keeps the versions that it replaces.
+func (a applier) prepare(ctx context.Context) error {
 	for _, n := range a.plan.changedNamespaces() {
 		if err := n.store.checkUnchanged(ctx); err != nil {
 			return err
 		}
+	}
+	for _, n := range a.plan.changedNamespaces() {
+		if err := a.updateRevisions(ctx, n, false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (a applier) apply(ctx context.Context) error {
+	if err := a.prepare(ctx); err != nil {
+		return err
 	}
 	// Hooks are stored first, so that the next run knows which are due. Other workloads are stored only when
 	// the hooks before them have succeeded, so that no later change deploys them early.
@@ -76,16 +89,18 @@ func (a applier) cleanUp(ctx context.Context) error {
 
 // Restore returns the stored objects to what they were before a plan failed and its jobs were rolled back, so
 // that no later change deploys the failed version. New workloads, claims and Secrets stay, because they have a
-// job or belong to data. So does the state of what runs once.
-func (d *Deployer) Restore(ctx context.Context, plan *Plan) error {
-	return d.withLocks(ctx, plan.changedNamespaces(), applier{Deployer: d, plan: plan}.restore)
+// job or belong to data. So does the state of what runs once. kept has the IDs of the jobs that were not rolled
+// back. With any, only the other workloads are restored.
+func (d *Deployer) Restore(ctx context.Context, plan *Plan, kept []string) error {
+	return d.withLocks(ctx, plan.changedNamespaces(), func(ctx context.Context) error { return applier{Deployer: d, plan: plan}.restore(ctx, kept) })
 }
 
-func (a applier) restore(ctx context.Context) error {
+func (a applier) restore(ctx context.Context, kept []string) error {
 	for _, n := range a.plan.Namespaces {
 		for _, c := range n.Changes {
 			var err error
 			switch o := c.New; {
+			case o == nil, len(kept) > 0 && (!o.Kind.IsWorkload() || slices.Contains(kept, o.JobID)):
 			case c.Action == kube.Configured && !o.RunsOnce():
 				err = n.store.Put(ctx, c.Old)
 			case c.Action == kube.Created && !o.Kind.IsWorkload() && !o.HasData() && o.Kind != kube.Secret && n.store.has(o.Ref):
@@ -186,6 +201,7 @@ func (a applier) runBatch(ctx context.Context, n *Namespace, b *Batch, detach, l
 		return a.engine(n, b.Project).Apply(ctx, a.input(n, b.Project), b.Plan,
 			deploy.ApplyOptions{Confirmed: a.plan.Confirmations, Detach: detach, Timeout: a.options.Timeout, DeferCleanup: a.options.DeferCleanup})
 	})
+	b.submitted = true
 	failed, notReady := errors.AsType[*deploy.StartError](err)
 	if err != nil && !notReady || !last {
 		return err
@@ -226,6 +242,9 @@ func (a applier) finishNamespace(ctx context.Context, n *Namespace) error {
 		if err := a.remove(ctx, n, r); err != nil {
 			return err
 		}
+	}
+	if err := a.updateRevisions(ctx, n, true); err != nil {
+		return err
 	}
 	for _, c := range n.Changes {
 		var err error

@@ -29,6 +29,8 @@ type Batch struct {
 	Project string
 	Objects []*kube.Object // its workloads
 	Plan    *project.Plan  // nil if the namespace is missing
+
+	submitted bool // a restart is not repeated when the batch is planned again
 }
 
 func (b *Batch) jobIDs() (ids []string) {

@@ -21,7 +21,8 @@
 //  5. Deployer.Apply locks the variable kube/lock of each namespace, and refuses the plan if an
 //     object has changed.
 //  6. The objects are stored with what is left to do (kube.State), the engine applies the batches,
-//     and pruned objects are deleted last.
+//     and pruned objects are deleted last. The workloads and ConfigMaps that they replace are kept as
+//     revisions, for Deployer.PlanRollback.
 package kubedeploy
 
 import (
@@ -113,6 +114,8 @@ type Namespace struct {
 	fenced deploy.Client // nil unless its lock is held
 	source kube.Source
 	jobs   map[string]api.JobListStub
+	users  map[kube.Ref][]string // kube.Result.Users before the changes
+	counts map[string]int        // of the jobs that are being scaled, by ID
 }
 
 // Workload returns the object of a job, also if it is being removed, or nil.
@@ -136,7 +139,8 @@ func (n *Namespace) Objects() []*kube.Object { return n.source.Objects }
 // HasVolume reports whether the namespace had the volume when the plan was made.
 func (n *Namespace) HasVolume(name string) bool { return n.source.Cluster.Volumes[name] }
 
-// open reads a namespace's objects, and the facts that its translation depends on.
+// open reads a namespace's objects, and the facts that its translation depends on. After an error, it returns
+// what it has read.
 func (d *Deployer) open(ctx context.Context, name string) (n *Namespace, stored []*kube.Object, err error) {
 	n = &Namespace{Name: name, store: NewStore(d.Client, name), source: kube.Source{Namespace: name}}
 	if _, _, err = d.Client.Namespace(ctx, name, api.Query{}); cluster.CodeOf(err) == cluster.CodeNotFound {
@@ -144,10 +148,10 @@ func (d *Deployer) open(ctx context.Context, name string) (n *Namespace, stored 
 		return n, nil, nil
 	}
 	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden {
-		return nil, nil, err
+		return n, nil, err
 	}
 	if stored, err = n.store.List(ctx); err != nil {
-		return nil, nil, err
+		return n, nil, err
 	}
 	return n, stored, d.readFacts(ctx, n)
 }
@@ -197,6 +201,7 @@ func (d *Deployer) readFacts(ctx context.Context, n *Namespace) error {
 		}
 		facts.Counts[id] = job.TaskGroups[0].Count
 	}
+	maps.Copy(facts.Counts, n.counts)
 	n.source.Cluster = facts
 	return nil
 }

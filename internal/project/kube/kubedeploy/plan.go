@@ -121,7 +121,7 @@ func (d *Deployer) createNamespace(ctx context.Context, n *Namespace) error {
 func (n *Namespace) change(stored, objects []*kube.Object, changes, followed []kube.Change) []kube.Problem {
 	n.source.Objects = stored
 	before := n.source.Run(project.Record{})
-	n.source.Objects, n.Changes = objects, changes
+	n.source.Objects, n.Changes, n.users = objects, changes, before.Users
 	after := n.source.Run(project.Record{})
 	for _, c := range changes {
 		if c.New == nil {
@@ -132,7 +132,7 @@ func (n *Namespace) change(stored, objects []*kube.Object, changes, followed []k
 			c.New.LastRun = n.jobs[c.New.JobID].JobModifyIndex
 		}
 	}
-	n.Batches = chooseBatches(objects, noteAffected(followed, before.Users, after.Users), n.jobs)
+	n.Batches = chooseBatches(objects, append(noteAffected(followed, before.Users, after.Users), sortedKeys(n.counts)...), n.jobs)
 	return append(relevantProblems(after.Problems, n.Batches), n.unreachedJobs(followed, after.Users)...)
 }
 
@@ -214,7 +214,7 @@ func (d *Deployer) planBatch(ctx context.Context, n *Namespace, b *Batch, reques
 	}
 	first := b.Objects[0]
 	runAgain := first.IsHook() && n.jobs[first.JobID].JobModifyIndex == first.LastRun // or an interrupted run has started it
-	request.Services, request.Recreate = b.jobIDs(), runAgain
+	request.Services, request.Recreate = b.jobIDs(), runAgain || request.Recreate && !b.submitted
 	b.Plan, err = engine.Plan(ctx, d.input(n, b.Project), request)
 	return err
 }

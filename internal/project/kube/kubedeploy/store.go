@@ -32,6 +32,7 @@ const (
 	stateItem  = "state"  // kube.State
 	objectItem = "object" // its JSON; in a part, a piece of that in base64
 	partsItem  = "parts"  // the paths of its parts, in order
+	sinceItem  = "since"  // see Store.since; only if the variable was written again
 
 	storeFormat = 1
 	partSize    = 40 << 10
@@ -202,8 +203,14 @@ func (s *Store) Put(ctx context.Context, o *kube.Object) error {
 	default:
 		items[partsItem], err = s.putParts(ctx, o.Ref, text)
 	}
+	if since := old.variable.Items[sinceItem]; since != "" && string(text) == old.json {
+		items[sinceItem] = since
+	}
 	if err != nil || maps.Equal(items, old.variable.Items) {
 		return storeError(o.Ref, err)
+	}
+	if string(text) == old.json && o.HasRevisions() {
+		items[sinceItem] = strconv.FormatUint(s.since(o.Ref), 10)
 	}
 	written, err := s.writer.PutVariable(ctx, &cluster.Variable{Namespace: s.namespace, Path: objectPath(o.Ref), Items: items}, &old.variable.ModifyIndex)
 	if err != nil {
@@ -239,6 +246,15 @@ func (s *Store) deleteParts(ctx context.Context, ref kube.Ref, kept string) erro
 		}
 	}
 	return err
+}
+
+// since returns the index from which an object that was read has had its content.
+func (s *Store) since(ref kube.Ref) uint64 {
+	v := s.read[ref].variable
+	if since, err := strconv.ParseUint(v.Items[sinceItem], 10, 64); err == nil {
+		return since
+	}
+	return v.ModifyIndex
 }
 
 func (s *Store) has(ref kube.Ref) bool { return s.read[ref].variable != nil }

@@ -149,7 +149,7 @@ func TestRestoreUndoesStoredChanges(t *testing.T) {
 	n.Changes = kube.Merge([]*kube.Object{old}, []*kube.Object{configMap(t, "changed", "new"), configMap(t, "new", "x"), secret}, kube.MergeOptions{}).Changes
 	plan := &Plan{Namespaces: []*Namespace{n}}
 	err := errors.Join(n.store.Put(t.Context(), old), applier{plan: plan}.store(t.Context(), func(*kube.Object) bool { return true }),
-		applier{plan: plan}.restore(t.Context()))
+		applier{plan: plan}.restore(t.Context(), nil))
 	stored, listErr := NewStore(variables, "default").List(t.Context())
 	if err != nil || listErr != nil || len(stored) != 2 || !stored[0].SameContent(old) || stored[1].Kind != kube.Secret {
 		t.Errorf("the store has %d objects and the errors %v and %v, want the old ConfigMap and the Secret", len(stored), err, listErr)
