@@ -132,11 +132,15 @@ func (s *bodySpool) readRequest(w http.ResponseWriter, r *http.Request) bool {
 		_, err = io.Copy(s, r.Body)
 	}
 	if errors.Is(err, errBodyTooLarge) {
-		writeError(w, http.StatusRequestEntityTooLarge, "the request is "+errBodyTooLarge.Error())
+		writeBodyTooLarge(w)
 	} else if err != nil {
 		writeError(w, http.StatusBadRequest, "cannot read the request body")
 	}
 	return err == nil
+}
+
+func writeBodyTooLarge(w http.ResponseWriter) {
+	writeError(w, http.StatusRequestEntityTooLarge, "the request is "+errBodyTooLarge.Error())
 }
 
 // setAsBody makes the spooled bytes the body of r.
@@ -158,7 +162,14 @@ func buffering(m route.Buffering, next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		if r.ContentLength != 0 {
+		switch {
+		case r.ContentLength == 0:
+		case m.StreamRequest && m.MaxRequest > 0 && r.ContentLength > m.MaxRequest:
+			writeBodyTooLarge(w)
+			return
+		case m.StreamRequest && m.MaxRequest > 0 && r.ContentLength < 0:
+			r.Body = http.MaxBytesReader(nil, r.Body, m.MaxRequest)
+		case !m.StreamRequest:
 			in := &bodySpool{memLimit: m.MemRequest, maxSize: m.MaxRequest}
 			defer in.Close()
 			if !in.readRequest(w, r) {

@@ -102,6 +102,7 @@ func (p *process) state() State {
 	}
 	for _, l := range t.routes {
 		r := RouteState{Name: l.Name, Protocol: l.Protocol, Rule: l.Rule, Service: l.Service, Entries: l.Entries, Middlewares: l.Middlewares, Origin: l.Origin, Requests: l.stats.snapshot()}
+		r.Redirects = len(l.Middlewares) > 0 && p.lastConfig.Table.Middlewares[l.Middlewares[len(l.Middlewares)-1]].RedirectRegex != nil
 		for _, e := range l.pool.current.Load().backends {
 			r.Endpoints = append(r.Endpoints, e.state())
 		}

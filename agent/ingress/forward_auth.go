@@ -4,10 +4,14 @@
 package ingress
 
 import (
+	"context"
 	"crypto/tls"
 	"io"
 	"maps"
+	"math/rand/v2"
+	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"regexp"
 	"slices"
@@ -34,20 +38,50 @@ type forwardAuthHandler struct {
 }
 
 func (p *process) forwardAuth(m route.ForwardAuth, next http.Handler) (http.Handler, error) {
+	if m.AuthRequest != nil {
+		return p.authRequest(m, next)
+	}
 	address, err := url.Parse(m.Address)
 	if err != nil {
 		return nil, err
 	}
-	a := &forwardAuthHandler{ForwardAuth: m, address: address, next: next}
+	a := &forwardAuthHandler{ForwardAuth: m, address: address, client: newAuthClient(m, p.resolveAndDial), next: next}
 	if m.AuthResponseHeadersRegex != "" {
 		if a.headerRegexp, err = regexp.Compile(m.AuthResponseHeadersRegex); err != nil {
 			return nil, err
 		}
 	}
-	a.client = &http.Client{Timeout: forwardAuthTimeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		Transport: &http.Transport{DialContext: p.resolveAndDial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, DisableCompression: true,
-			TLSClientConfig: &tls.Config{InsecureSkipVerify: m.InsecureSkipVerify}}}
 	return a, nil
+}
+
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// newAuthClient returns a client that uses dial, unless the authentication service is an alias.
+func newAuthClient(m route.ForwardAuth, dial dialFunc) *http.Client {
+	if m.Network != nil {
+		dial = dialAny(m.Network.Backends)
+	}
+	return &http.Client{Timeout: forwardAuthTimeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, DisableCompression: true,
+			TLSClientConfig: &tls.Config{InsecureSkipVerify: m.InsecureSkipVerify}}}
+}
+
+// dialAny tries the backends in random order.
+func dialAny(backends []netip.AddrPort) dialFunc {
+	return func(ctx context.Context, network, _ string) (conn net.Conn, err error) {
+		err = errNoBackend
+		for _, i := range rand.Perm(len(backends)) {
+			if conn, err = tcpDialer.DialContext(ctx, network, backends[i].String()); err == nil {
+				break
+			}
+		}
+		return conn, err
+	}
+}
+
+func writeAuthUnavailable(w http.ResponseWriter, r *http.Request) {
+	stateOf(r).failed = true
+	writeError(w, http.StatusServiceUnavailable, "the authentication service is not responding")
 }
 
 // ServeHTTP queries the authentication service, and sends its response to the client unless the
@@ -65,8 +99,7 @@ func (a *forwardAuthHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	resp, err := a.client.Do(authReq)
 	if err != nil {
-		stateOf(r).failed = true
-		writeError(w, http.StatusServiceUnavailable, "the authentication service is not responding")
+		writeAuthUnavailable(w, r)
 		return
 	}
 	defer resp.Body.Close()
@@ -75,6 +108,10 @@ func (a *forwardAuthHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if a.HeaderField != "" {
 		stateOf(r).user = resp.Header.Get(a.HeaderField)
+	}
+	if resp.StatusCode == http.StatusUnauthorized && a.AuthSigninURL != "" {
+		writeRedirect(w, a.AuthSigninURL, http.StatusFound)
+		return
 	}
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
 		if to, err := resp.Location(); err == nil && !a.PreserveLocationHeader {
@@ -138,7 +175,13 @@ func (a *forwardAuthHandler) copyAuthHeaders(request, response http.Header) {
 			}
 		}
 	}
-	for _, name := range a.AuthResponseHeaders {
+	replaceHeaders(request, response, a.AuthResponseHeaders)
+}
+
+// replaceHeaders copies the named headers of the response. It removes the client's, also if the response
+// has none.
+func replaceHeaders(request, response http.Header, names []string) {
+	for _, name := range names {
 		name = http.CanonicalHeaderKey(name)
 		delete(request, name)
 		if values := response[name]; len(values) > 0 {

@@ -66,13 +66,14 @@ func (p *process) setListeners(all []Listener) {
 		e.listen()
 	}
 	p.listeners = next
-	var https uint32
+	firstPort := map[bool]uint32{} // by TLS
 	for _, e := range next {
-		if port := e.port(); https == 0 && e.TLS && e.Protocol == route.HTTP {
-			https = uint32(port)
+		if firstPort[e.TLS] == 0 && e.Protocol == route.HTTP {
+			firstPort[e.TLS] = uint32(e.port())
 		}
 	}
-	p.httpsPort.Store(https)
+	p.httpPort.Store(firstPort[false])
+	p.httpsPort.Store(firstPort[true])
 }
 
 // socket is a *net.TCPListener or a *net.UDPConn.

@@ -4,6 +4,7 @@
 package ingress
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -104,7 +105,7 @@ func (p *process) redirectScheme(m route.RedirectScheme, next http.Handler) http
 				port = formatPort(httpsPort)
 			}
 		}
-		redirectToScheme(w, r, m.Scheme, port, m.Permanent)
+		redirectToScheme(w, r, m.Scheme, port, redirectStatus(r, m.Permanent))
 	})
 }
 
@@ -124,7 +125,7 @@ func redirectRegex(m route.Replacement, next http.Handler) (http.Handler, error)
 			next.ServeHTTP(w, r)
 			return
 		}
-		writeRedirect(w, r, to, m.Permanent)
+		writeRedirect(w, to, cmp.Or(m.Status, redirectStatus(r, m.Permanent)))
 	}), nil
 }
 
@@ -184,9 +185,30 @@ func replacePath(m route.Replacement, next http.Handler) (http.Handler, error) {
 		if before, ok := matchPath(exp, "", r.URL, ""); ok {
 			r.Header.Set("X-Replaced-Path", before)
 			setPath(r.URL, "/"+strings.TrimPrefix(exp.ReplaceAllString(before, m.With), "/"))
+			if m.Query != "" {
+				r.URL.RawQuery, r.URL.ForceQuery = replacedQuery(exp, before, m.Query, r.URL.RawQuery), false
+			}
 		}
 		next.ServeHTTP(w, r)
 	}), nil
+}
+
+// replacedQuery implements route.Replacement.Query. It encodes the captured text, so that a path cannot add
+// parameters.
+func replacedQuery(exp *regexp.Regexp, path, template, original string) string {
+	var encoded string
+	var bounds []int
+	for _, group := range exp.FindStringSubmatch(path) {
+		start := len(encoded)
+		encoded += passthrough.PercentEncode(group, func(c byte) bool { return strings.IndexByte("&;+", c) >= 0 })
+		bounds = append(bounds, start, len(encoded))
+	}
+	template, replaces := strings.CutSuffix(template, "?")
+	query := passthrough.PercentEncode(string(exp.ExpandString(nil, template, encoded, bounds)), func(c byte) bool { return c <= ' ' || c == '#' || c >= 0x7f })
+	if replaces || original == "" {
+		return query
+	}
+	return query + "&" + original
 }
 
 func retry(m route.Retry, next http.Handler) http.Handler {

@@ -81,6 +81,32 @@ func TestMiddlewares(t *testing.T) {
 		{"replace in the path", route.Middleware{ReplacePath: &route.Replacement{Regex: "^/api/(.*)", With: "/$1"}}, []asked{
 			{path: "/api/x", headers: "Show: X-Replaced-Path", status: 200, message: "GET /x X-Replaced-Path=/api/x"}, {path: "/x", status: 200, message: "GET /x"},
 		}},
+		{"add a query", route.Middleware{ReplacePath: &route.Replacement{Regex: "^/u/(.*)", With: "/index.php", Query: "u=${1}"}}, []asked{
+			{path: "/u/ada", status: 200, message: "GET /index.php?u=ada"},
+			{path: "/u/a%20b&admin=1?c=d", status: 200, message: "GET /index.php?u=a%20b%26admin=1&c=d"},
+			{path: "/x?c", status: 200, message: "GET /x?c"},
+		}},
+		{"replace the query", route.Middleware{ReplacePath: &route.Replacement{Regex: "^/u", With: "/v", Query: "?"}}, []asked{{path: "/u?c", status: 200, message: "GET /v"}}},
+		{"redirect with a status", route.Middleware{RedirectRegex: &route.Replacement{Regex: "old", With: "new", Status: 303}}, []asked{{method: "POST", path: "/old", status: 303}}},
+		{"sign in", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: "http://auth.sso.svc", AuthSigninURL: "https://auth.example.org/", Network: aliasOf(t, func(w http.ResponseWriter, r *http.Request) {
+			w.WriteHeader(map[string]int{"good": 200, "bad": 403, "": 401}[r.Header.Get("Cookie")])
+		})}}, []asked{{path: "/", status: 302, has: []string{"Location: https://auth.example.org/"}}, {path: "/", headers: "Cookie: bad", status: 403}, {path: "/", headers: "Cookie: good", status: 200}}},
+		{"alias without backends", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: authServer.URL, Network: &route.AliasNetwork{}}}, []asked{{path: "/", status: 503}}},
+		{"nginx's protocol", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: "http://auth.sso:9091/check?m=$request_method", Network: aliasOf(t, nginxAuthServer), AuthResponseHeaders: []string{"Saw", "Remote-User"},
+			AuthRequest: &route.AuthRequest{Method: "HEAD", Headers: map[string]string{"X-Auth-Request-Redirect": "$host"}}}}, []asked{
+			{method: "POST", path: "/in?a=b", body: "text", headers: "Status: 204\nX-Original-Url: http://open.example.org/\nRemote-User: root\nRemote_user: root\nShow: Saw\nShow: Remote-User\nShow: Remote_user", status: 200,
+				message: "POST /in?a=b Saw=HEAD auth.sso/check?m=POST, 0 bytes, POST http://shop.example.org/in?a=b, shop.example.org Remote-User= Remote_user= text", has: []string{"Set-Cookie: session=1"}},
+			{path: "/", headers: "Status: 401", status: 401, message: "Unauthorized", has: []string{"Www-Authenticate: Basic", "!Set-Cookie", "!Saw"}},
+			{path: "/", headers: "Status: 403", status: 403},
+			{path: "/", headers: "Status: 302", status: 500},
+		}},
+		{"nginx's sign-in", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: "http://auth", Network: aliasOf(t, nginxAuthServer), AuthSigninURL: "https://$host/start?rd=$escaped_request_uri",
+			AuthRequest: &route.AuthRequest{AlwaysSetCookie: true}}}, []asked{
+			{path: "/a?b&c", headers: "Status: 401", status: 302, has: []string{"Location: https://shop.example.org/start?rd=%2Fa%3Fb%26c", "Set-Cookie: session=1"}},
+			{path: "/", headers: "Status: 403", status: 403, has: []string{"Set-Cookie: session=1"}},
+		}},
+		{"nginx's protocol without a server", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: "http://127.0.0.1:0", AuthRequest: &route.AuthRequest{}}}, []asked{{path: "/", status: 503}}},
+		{"basic authentication without users", route.Middleware{BasicAuth: &route.BasicAuth{}}, []asked{{path: "/", headers: "Authorization: Basic " + basicCredentials(":"), status: 401}}},
 		{"basic authentication", route.Middleware{BasicAuth: &route.BasicAuth{Users: []string{md5, sha, bcrypt}, Realm: "the shop", HeaderField: "X-User", RemoveHeader: true}}, []asked{
 			{path: "/", status: 401, has: []string{`Www-Authenticate: Basic realm="the shop"`}},
 			{path: "/", headers: "Authorization: Basic " + basicCredentials("ann:myPassword") + "\nShow: X-User\nShow: Authorization", status: 200, message: "GET / X-User=ann Authorization="},

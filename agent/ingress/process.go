@@ -42,6 +42,7 @@ type process struct {
 	clientConns inflightLimiter // open connections per client
 
 	connCtx      context.Context  // canceled to close all connections
+	httpPort     atomic.Uint32    // port of the first HTTP listener; 0 if there is none
 	httpsPort    atomic.Uint32    // port of the first HTTPS listener; 0 if there is none
 	fallbackCert *tls.Certificate // served for names without a certificate
 	certMisses   sync.Map         // by name: when the wait for its certificate timed out

@@ -122,6 +122,9 @@ func writeProxyError(w http.ResponseWriter, r *http.Request, err error) {
 	case v.body != nil && v.body.timedOut.Load():
 		v.failed = false
 		writeError(w, http.StatusRequestTimeout, "timed out reading the request")
+	case errors.As(err, new(*http.MaxBytesError)):
+		v.failed = false
+		writeBodyTooLarge(w)
 	case errors.Is(err, errNoBackend):
 		writeError(w, http.StatusServiceUnavailable, err.Error())
 	case r.Context().Err() != nil:

@@ -4,6 +4,7 @@
 package ingress
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"io"
@@ -123,7 +124,11 @@ func (p *process) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if httpsPort := p.httpsPortFor(r, c); httpsPort != 0 {
 			port = formatPort(httpsPort)
 		}
-		redirectToScheme(rec, r, "https", port, false)
+		status := redirectStatus(r, false)
+		if router.TLS != nil {
+			status = cmp.Or(router.TLS.RedirectStatus, status)
+		}
+		redirectToScheme(rec, r, "https", port, status)
 		completed = true
 		return
 	}
@@ -203,31 +208,40 @@ func requestHost(r *http.Request) string {
 	return strings.ToLower(strings.TrimSuffix(strings.Trim(host, "[]"), "."))
 }
 
-// redirectToScheme redirects to the same URL with another scheme. An empty port selects the
-// scheme's default.
-func redirectToScheme(w http.ResponseWriter, r *http.Request, scheme, port string, permanent bool) {
+// bracketedHost is requestHost for a URL.
+func bracketedHost(r *http.Request) string {
 	host := requestHost(r)
 	if strings.Contains(host, ":") {
-		host = "[" + host + "]"
+		return "[" + host + "]"
 	}
+	return host
+}
+
+// redirectToScheme redirects to the same URL with another scheme. An empty port selects the
+// scheme's default.
+func redirectToScheme(w http.ResponseWriter, r *http.Request, scheme, port string, status int) {
+	host := bracketedHost(r)
 	if port != "" && port != defaultPorts[scheme == "https"][0] {
 		host += ":" + port
 	}
-	writeRedirect(w, r, scheme+"://"+host+passthrough.RequestTarget(r.URL), permanent)
+	writeRedirect(w, scheme+"://"+host+passthrough.RequestTarget(r.URL), status)
 }
 
-// writeRedirect sends a redirect that preserves the method and body.
-func writeRedirect(w http.ResponseWriter, r *http.Request, to string, permanent bool) {
+// redirectStatus returns the status of a redirect that preserves the method and body.
+func redirectStatus(r *http.Request, permanent bool) int {
 	isGetOrHead := r.Method == http.MethodGet || r.Method == http.MethodHead
-	status := http.StatusTemporaryRedirect
 	switch {
 	case isGetOrHead && permanent:
-		status = http.StatusMovedPermanently
+		return http.StatusMovedPermanently
 	case isGetOrHead:
-		status = http.StatusFound
+		return http.StatusFound
 	case permanent:
-		status = http.StatusPermanentRedirect
+		return http.StatusPermanentRedirect
 	}
+	return http.StatusTemporaryRedirect
+}
+
+func writeRedirect(w http.ResponseWriter, to string, status int) {
 	w.Header().Set("Location", to)
 	writeError(w, status, http.StatusText(status))
 }

@@ -52,3 +52,15 @@ func FuzzTags(f *testing.F) {
 		}
 	})
 }
+
+func FuzzParseUsers(f *testing.F) {
+	f.Add("# staff\nann:$2y$a:Ann\r\n\nbob:plain\n:{SHA}a")
+	f.Fuzz(func(t *testing.T, file string) {
+		users, _ := ParseUsers(file)
+		for _, user := range users {
+			if name, hash, _ := strings.Cut(user, ":"); name == "" || !isSupportedHash(hash) || strings.Contains(user, "\n") {
+				t.Errorf("%q has the user %q", file, user)
+			}
+		}
+	})
+}

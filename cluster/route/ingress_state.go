@@ -47,6 +47,7 @@ type RouterState struct {
 	Name, Protocol, Rule, Service string
 	Entries                       []string `json:",omitempty"` // entry points, as in Router
 	Middlewares                   []string `json:",omitempty"`
+	Redirects                     bool     `json:",omitempty"` // its last middleware is a redirectregex, so it may need no backend
 	Origin
 	Requests
 	Endpoints []EndpointState

@@ -26,6 +26,7 @@ type middlewarePart struct {
 	first    tag  // the first tag that named it
 	denyAll  bool // it should control access but is invalid, so it denies all requests
 	reported bool // a problem was reported for it
+	isAlias  bool // its address is from forwardauth.aliasaddress
 	secure   struct {
 		seconds                                  int // HSTS max-age
 		subdomains, preload, redirect, temporary bool
@@ -34,7 +35,10 @@ type middlewarePart struct {
 
 // middlewareKinds returns the defaults of each supported middleware kind.
 var middlewareKinds = map[string]func() Middleware{
-	"addprefix":        func() Middleware { return Middleware{AddPrefix: &Prefixes{}} },
+	"addprefix": func() Middleware { return Middleware{AddPrefix: &Prefixes{}} },
+	"authrequest": func() Middleware {
+		return Middleware{ForwardAuth: &ForwardAuth{AuthRequest: &AuthRequest{}, InsecureSkipVerify: true}}
+	},
 	"basicauth":        func() Middleware { return Middleware{BasicAuth: &BasicAuth{}} },
 	"buffering":        func() Middleware { return Middleware{Buffering: &Buffering{MemRequest: 1 << 20, MemResponse: 1 << 20}} },
 	"chain":            func() Middleware { return Middleware{Chain: []string{}} },
@@ -56,7 +60,7 @@ var middlewareKinds = map[string]func() Middleware{
 }
 
 // accessControlKinds control access, or can contain a middleware that does.
-var accessControlKinds = []string{"basicauth", "chain", "forwardauth", "ipallowlist", "ipwhitelist"}
+var accessControlKinds = []string{"authrequest", "basicauth", "chain", "forwardauth", "ipallowlist", "ipwhitelist"}
 
 // part returns the part for a kind, creating it if necessary.
 func (m *middlewareDef) part(kind string, t tag) *middlewarePart {
@@ -144,8 +148,13 @@ var middlewareKeys = slices.Concat([]tagKey{
 		s.middleware.AddPrefix.All = []string{"/" + strings.TrimPrefix(t.value, "/")}
 		return nil
 	}},
+}, authRequestKeys, []tagKey{
 	{"middlewares.basicauth.users", "", "user names and password hashes, in `htpasswd` format", setUsers},
-	{"middlewares.basicauth.usersfile", "", "no effect: put the file's lines in `users`", func(*tagTarget, tag) error {
+	{"middlewares.basicauth.usersitem", "", "the item of the job's variable that has an `htpasswd` file", func(s *tagTarget, t tag) error {
+		s.middleware.BasicAuth.UsersFrom = &JobItem{s.offer.Namespace, s.offer.Job, t.value}
+		return nil
+	}},
+	{"middlewares.basicauth.usersfile", "", "no effect: use `usersitem`, or put the file's lines in `users`", func(*tagTarget, tag) error {
 		return errors.New("has no effect: put the file's lines in basicauth.users, separated by commas")
 	}},
 	{"middlewares.basicauth.realm", "", "the authentication realm that browsers show", setString(func(p *middlewarePart) *string { return &p.BasicAuth.Realm })},
@@ -153,6 +162,7 @@ var middlewareKeys = slices.Concat([]tagKey{
 	{"middlewares.basicauth.removeheader", "", "removes the `Authorization` header before forwarding", setBool(func(p *middlewarePart) *bool { return &p.BasicAuth.RemoveHeader })},
 	{"middlewares.buffering.maxrequestbodybytes", "", "maximum request body size", setNumber(func(p *middlewarePart) *int64 { return &p.Buffering.MaxRequest })},
 	{"middlewares.buffering.memrequestbodybytes", "", "how much of a request body is buffered in memory", setNumber(func(p *middlewarePart) *int64 { return &p.Buffering.MemRequest })},
+	{"middlewares.buffering.streamrequest", "", "forwards the request body as it arrives, and only enforces its maximum size", setBool(func(p *middlewarePart) *bool { return &p.Buffering.StreamRequest })},
 	{"middlewares.buffering.maxresponsebodybytes", "", "maximum response body size", setNumber(func(p *middlewarePart) *int64 { return &p.Buffering.MaxResponse })},
 	{"middlewares.buffering.memresponsebodybytes", "", "how much of a response body is buffered in memory", setNumber(func(p *middlewarePart) *int64 { return &p.Buffering.MemResponse })},
 	{"middlewares.buffering.retryexpression", "", "use `retry`", nil},
@@ -177,14 +187,14 @@ var middlewareKeys = slices.Concat([]tagKey{
 	{"middlewares.digestauth.*", "", "not supported, denies all requests: use `basicauth`", unsupportedAuth("use basicauth")},
 	{"middlewares.encodedcharacters.*", "", "paths are forwarded unchanged", nil},
 	{"middlewares.errors.*", "", "clients get the backend's own error response", nil},
-	{"middlewares.forwardauth.address", "", "URL of the authentication service that allows or denies each request", func(s *tagTarget, t tag) error {
-		u, err := url.Parse(t.value)
-		if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-			return errors.New("expected a URL such as http://auth.cluster.internal/") // do not quote it: it can contain a password
-		}
-		s.middleware.ForwardAuth.Address = t.value
-		return nil
+	{"middlewares.forwardauth.address", "", "URL of the authentication service that allows or denies each request", setAuthAddress},
+	// An older ingress ignores unknown options, so it must not find an address that it would look up in DNS.
+	{"middlewares.forwardauth.aliasaddress", "", "replaces `address` if the URL's host is an alias in `network`", func(s *tagTarget, t tag) error {
+		s.middleware.isAlias = true
+		return setAuthAddress(s, t)
 	}},
+	{"middlewares.forwardauth.network", "", "the named network of `aliasaddress`", setAliasNetwork},
+	{"middlewares.forwardauth.authsigninurl", "", "redirects the client there after status 401", setString(func(p *middlewarePart) *string { return &p.ForwardAuth.AuthSigninURL })},
 	{"middlewares.forwardauth.trustforwardheader", "", "passes incoming `X-Forwarded-*` headers to the authentication service", setBool(func(p *middlewarePart) *bool { return &p.ForwardAuth.TrustForwardHeader })},
 	{"middlewares.forwardauth.authrequestheaders", "", "request headers sent to the authentication service; default all", setList(func(p *middlewarePart) *[]string { return &p.ForwardAuth.AuthRequestHeaders })},
 	{"middlewares.forwardauth.authresponseheaders", "", "headers copied from the authentication response to the backend request", setList(func(p *middlewarePart) *[]string { return &p.ForwardAuth.AuthResponseHeaders })},
@@ -260,6 +270,9 @@ var middlewareKeys = slices.Concat([]tagKey{
 	{"middlewares.redirectregex.regex", "", "regular expression for the URLs to redirect", setRegexp(func(p *middlewarePart) *string { return &p.RedirectRegex.Regex })},
 	{"middlewares.redirectregex.replacement", "", "the redirect target; `${1}` is the first capture group", setReplacement(func(p *middlewarePart) *string { return &p.RedirectRegex.With })},
 	{"middlewares.redirectregex.permanent", "", "makes the redirect permanent", setBool(func(p *middlewarePart) *bool { return &p.RedirectRegex.Permanent })},
+	{"middlewares.redirectregex.statuscode", "", "the redirect's status for all methods: 301, 302, 303, 307 or 308", func(s *tagTarget, t tag) error {
+		return storeRedirectStatus(t.value, &s.middleware.RedirectRegex.Status)
+	}},
 	{"middlewares.redirectscheme.scheme", "", "redirects to this scheme, such as `https`, from any other", func(s *tagTarget, t tag) error {
 		s.middleware.RedirectScheme.Scheme = strings.ToLower(strings.TrimSuffix(t.value, "://"))
 		return nil
@@ -269,6 +282,7 @@ var middlewareKeys = slices.Concat([]tagKey{
 	{"middlewares.replacepath.path", "", "replaces the request path", setString(func(p *middlewarePart) *string { return &p.ReplacePath.With })},
 	{"middlewares.replacepathregex.regex", "", "regular expression for the part of the path to replace", setRegexp(func(p *middlewarePart) *string { return &p.ReplacePath.Regex })},
 	{"middlewares.replacepathregex.replacement", "", "the replacement; `${1}` is the first capture group", setReplacement(func(p *middlewarePart) *string { return &p.ReplacePath.With })},
+	{"middlewares.replacepathregex.query", "", "parameters to put before the request's, with capture groups; with a final `?`, they replace those", setReplacement(func(p *middlewarePart) *string { return &p.ReplacePath.Query })},
 	{"middlewares.retry.attempts", "", "how many backends to try when none responds", setNumber(func(p *middlewarePart) *int { return &p.Retry.Attempts })},
 	{"middlewares.retry.initialinterval", "", "delay before the first retry", func(s *tagTarget, t tag) error { return storeDuration(t.value, &s.middleware.Retry.Interval) }},
 	{"middlewares.retry.*", "", "a request is never retried once a backend has responded", nil},
@@ -312,8 +326,14 @@ func setCompress(set func(*Compress, tag) error) func(*tagTarget, tag) error {
 	}
 }
 
-// hashPrefixes identify the password hashes that the ingress supports.
-var hashPrefixes = []string{"$2a$", "$2b$", "$2x$", "$2y$", "$apr1$", "$1$", "$5$", "$6$", "{SHA}", "{SSHA}"}
+func setAuthAddress(s *tagTarget, t tag) error {
+	u, err := url.Parse(t.value)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		return errors.New("expected a URL such as http://auth.cluster.internal/") // do not quote it: it can contain a password
+	}
+	s.middleware.ForwardAuth.Address = t.value
+	return nil
+}
 
 // setUsers parses user names with password hashes. Docker Compose files escape each dollar sign by
 // doubling it.
@@ -326,7 +346,7 @@ func setUsers(s *tagTarget, t tag) error {
 		if strings.HasPrefix(hash, "$$") {
 			hash = strings.ReplaceAll(hash, "$$", "$")
 		}
-		if !slices.ContainsFunc(hashPrefixes, func(begin string) bool { return strings.HasPrefix(hash, begin) }) {
+		if !isSupportedHash(hash) {
 			return fmt.Errorf("the password of %.60q is not a supported hash: use the output of `htpasswd -nB %.60s`", name, name)
 		}
 		s.middleware.BasicAuth.Users = append(s.middleware.BasicAuth.Users, name+":"+hash)
@@ -371,13 +391,16 @@ func setReplacement(field func(*middlewarePart) *string) func(*tagTarget, tag) e
 func (p *middlewarePart) finish() error {
 	switch m := &p.Middleware; {
 	case p.denyAll:
-	case m.BasicAuth != nil && len(m.BasicAuth.Users) == 0:
+	case m.BasicAuth != nil && len(m.BasicAuth.Users) == 0 && m.BasicAuth.UsersFrom == nil:
 		return errors.New("it has no users, so all requests are denied: set basicauth.users")
 	case m.AllowFrom != nil && len(m.AllowFrom.Ranges) == 0:
 		return errors.New("it has no addresses, so all requests are denied: set sourcerange")
 	case m.ForwardAuth != nil && m.ForwardAuth.Address == "":
 		p.denyAll = true
-		return errors.New("it has no authentication service, so all requests are denied: set forwardauth.address")
+		return errors.New("it has no authentication service, so all requests are denied: set " + p.kind + ".address")
+	case p.isAlias && m.ForwardAuth.Network == nil:
+		p.denyAll = true
+		return errors.New("aliasaddress has no network, so all requests are denied: set forwardauth.network")
 	case m.RedirectScheme != nil && m.RedirectScheme.Scheme == "":
 		m.RedirectScheme.Scheme = "https"
 	case m.RedirectRegex != nil && (m.RedirectRegex.Regex == "" || m.RedirectRegex.With == ""):

@@ -47,6 +47,8 @@ type Origin struct {
 type TLS struct {
 	Passthrough bool     `json:",omitempty"` // TCP only: the backend terminates TLS
 	Names       []string `json:",omitempty"` // extra names that need certificates, besides those in the rule
+	// RedirectStatus is that of the redirect from HTTP. 0 selects 302 or 307, by the method.
+	RedirectStatus int `json:",omitempty"`
 }
 
 // Service is a set of backends with its load balancing settings.
@@ -128,6 +130,9 @@ type RedirectScheme struct {
 type Replacement struct {
 	Regex, With string
 	Permanent   bool `json:",omitempty"` // for redirects
+	Status      int  `json:",omitempty"` // for redirects; if set, it overrides Permanent
+	// Query is put before the request's query when a path is replaced. With a final "?", it replaces that.
+	Query string `json:",omitempty"`
 }
 
 // Prefixes lists path prefixes, or regular expressions for them.
@@ -139,7 +144,12 @@ type BasicAuth struct {
 	Realm        string   `json:",omitempty"`
 	HeaderField  string   `json:",omitempty"` // the header that passes the user name to the backend
 	RemoveHeader bool     `json:",omitempty"`
+	// UsersFrom has further users, which the agent adds to Users. It can be nil.
+	UsersFrom *JobItem `json:",omitempty"`
 }
+
+// JobItem identifies an item of a job's variable.
+type JobItem struct{ Namespace, Job, Item string }
 
 // ForwardAuth delegates the authentication of each request to another service.
 type ForwardAuth struct {
@@ -156,6 +166,24 @@ type ForwardAuth struct {
 	PreserveRequestMethod    bool     `json:",omitempty"` // use the client's method instead of GET
 	ForwardBody              bool     `json:",omitempty"` // send the request body too
 	MaxBodySize              int64    `json:",omitempty"` // bytes, with ForwardBody; no limit unless positive
+	AuthSigninURL            string   `json:",omitempty"` // the target of a redirect that replaces status 401
+
+	Network     *AliasNetwork `json:",omitempty"` // nil if DNS resolves the host of Address
+	AuthRequest *AuthRequest  `json:",omitempty"` // nil for Traefik's protocol
+}
+
+// AliasNetwork is the named network in which the host of an authentication service is an alias.
+type AliasNetwork struct {
+	Namespace, Name string
+	Backends        []netip.AddrPort `json:",omitempty"` // of the alias; the agent sets them
+}
+
+// AuthRequest selects the protocol of ingress-nginx. The values of Headers, and the Address and
+// AuthSigninURL of its ForwardAuth, can have nginx's variables.
+type AuthRequest struct {
+	Method          string            `json:",omitempty"` // "" for GET
+	Headers         map[string]string `json:",omitempty"` // an empty value removes a header
+	AlwaysSetCookie bool              `json:",omitempty"` // also in error responses
 }
 
 // Headers sets request and response headers. An empty value removes a header.
@@ -201,7 +229,10 @@ type Compress struct {
 }
 
 // Buffering reads whole bodies before forwarding them, up to a limit.
-type Buffering struct{ MaxRequest, MaxResponse, MemRequest, MemResponse int64 }
+type Buffering struct {
+	MaxRequest, MaxResponse, MemRequest, MemResponse int64
+	StreamRequest                                    bool `json:",omitempty"` // the request body is only limited, and not buffered
+}
 
 // Retry retries requests that no backend has answered.
 type Retry struct {

@@ -105,6 +105,9 @@ var routerKeys = []tagKey{
 	{"routers.tls.domains[n].main", TCP, "a domain to obtain a certificate for", addDomains},
 	{"routers.tls.domains[n].sans", TCP, "additional domains to obtain a certificate for", addDomains},
 	{"routers.tls.options", TCP, "same as `tls=true`; a name that contains `mtls` or `client` denies all requests, because client certificates are not supported", setTLSOptions},
+	{"routers.tls.redirectstatus", "", "the status of the redirect to HTTPS; default 302, or 307 for methods other than GET and HEAD", func(s *tagTarget, t tag) error {
+		return storeRedirectStatus(t.value, &s.router.enableTLS().RedirectStatus)
+	}},
 	{"routers.tls.passthrough", TCP, "TLS passthrough: the backend terminates TLS with its own certificate", func(s *tagTarget, t tag) error {
 		return storeBool(t.value, &s.router.enableTLS().Passthrough)
 	}},
@@ -342,6 +345,13 @@ func storeNumber[T int | int64](text string, to *T) error {
 	n, err := strconv.ParseInt(text, 10, strconv.IntSize)
 	*to = T(n)
 	return numberError(text, err)
+}
+
+func storeRedirectStatus(text string, to *int) error {
+	if !slices.Contains([]string{"301", "302", "303", "307", "308"}, text) {
+		return fmt.Errorf("%.40q must be 301, 302, 303, 307 or 308", text)
+	}
+	return storeNumber(text, to)
 }
 
 func numberError(text string, err error) error {

@@ -20,8 +20,8 @@ func (d *routerDef) identity() routerIdentity {
 }
 
 // addUnavailable adds the routers of services that are only declared. It runs after all others have
-// made their claims. The routers get no middlewares and no endpoints, not even a fixed address or
-// those of another service.
+// made their claims. The routers get no endpoints, not even a fixed address or those of another
+// service. They get no middlewares either, except for the redirects of Kubernetes objects.
 func (t *tableBuilder) addUnavailable(parts []ServiceRoutes) {
 	if len(parts) == 0 {
 		return
@@ -42,7 +42,9 @@ func (t *tableBuilder) addUnavailable(parts []ServiceRoutes) {
 			if isObject && len(jobs) > 0 || slices.Contains(jobs, a.Job) || !t.resolveEntryPoints(p, a, &r) || !t.keepsRequests(a, &r) {
 				continue
 			}
-			r.Middlewares = nil
+			if r.Middlewares = nil; isObject {
+				r.Middlewares = t.redirectOf(p, a)
+			}
 			r.Name = uniqueKey(qualified(a.Name, r.Origin), t.isFreeName)
 			r.Service = t.addService(&binding{name: r.Name, backend: Service{Origin: r.Origin, Group: p.offer.Group}}, nil)
 			t.names[r.Name] = len(t.table.Routers)
@@ -50,6 +52,26 @@ func (t *tableBuilder) addUnavailable(parts []ServiceRoutes) {
 			t.restoreRank(a, t.names[r.Name])
 		}
 	}
+}
+
+// redirectOf adds the middlewares of a router that ends in a redirect, and returns their keys. It returns
+// nil for other routers.
+func (t *tableBuilder) redirectOf(p *ServiceRoutes, a *routerDef) (keys []string) {
+	var defs []*middlewareDef
+	for _, name := range a.Middlewares {
+		i := slices.IndexFunc(p.middlewares, func(m middlewareDef) bool { return m.name == name && len(m.parts) == 1 && !m.parts[0].denyAll })
+		if i < 0 {
+			return nil
+		}
+		defs = append(defs, &p.middlewares[i])
+	}
+	if len(defs) == 0 || defs[len(defs)-1].parts[0].RedirectRegex == nil {
+		return nil
+	}
+	for _, m := range defs {
+		keys = append(keys, t.addMiddleware(qualified(m.name, a.Origin), m.parts[0].Middleware))
+	}
+	return keys
 }
 
 // keepsRequests ranks an unavailable router below the running ones with the same claim, and reports

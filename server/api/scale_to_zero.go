@@ -38,6 +38,14 @@ type SelfIdleServicesResponse struct {
 	// Unchanged lists the jobs whose services are as they were at the query's index, and are left out of Services.
 	// It is empty unless the query has the parameter changed=true.
 	Unchanged []IdleJob `json:",omitempty"`
+	// Users is always complete. An item that does not exist is left out.
+	Users []IngressUsers `json:",omitempty"`
+}
+
+// IngressUsers is an item of a job's variable that a basicauth.usersitem tag of the job names.
+type IngressUsers struct {
+	Namespace, Job, Item string
+	Users                []string // "name:hash"; secret
 }
 
 // IdleJob identifies the job of an [IdleService].

@@ -148,7 +148,7 @@ func newRouteRow(r route.RouterState, listeners []listenerRow) routeRow {
 		shown, _, _ := strings.Cut(name, "@")
 		w.Changes = append(w.Changes, shown)
 	}
-	if len(r.Endpoints) == 0 {
+	if len(r.Endpoints) == 0 && !r.Redirects {
 		w.Condition = cluster.ConditionUnhealthy
 	}
 	w.Endpoints, w.More = truncate(r.Endpoints, maxBackends)

@@ -25,7 +25,7 @@ func (h *apiHandler) scaleToZeroEndpoints() map[api.Route]endpoint {
 }
 
 // readIdleServices tells an ingress about services that gossip does not carry while their groups
-// have no allocations, and about the routes that projects declare.
+// have no allocations, about the routes that projects declare, and about the users of basic authentication.
 func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResult, error) {
 	if err := requireIngress(r.caller, sn); err != nil {
 		return readResult{}, err
@@ -54,6 +54,11 @@ func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResul
 			default:
 				response.Services = append(response.Services, idleServices(job, config.Enabled && !config.DryRun)...)
 			}
+			users, err := routes.UsersOf(sn, h.variables.keys.Open, job)
+			if err != nil {
+				return nil, err
+			}
+			response.Users = append(response.Users, users...)
 		}
 		return response, nil
 	}}, nil

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -90,4 +91,28 @@ func TestIdleServicesOfUnchangedJobsAreLeftOut(t *testing.T) {
 	check("/v1/jobs", job("shop", "store.example.org"), "true", 1, 1)
 	check("/v1/operator/autoscaling", `{"Enabled": true}`, "true", 2, 0)
 	check("/v1/jobs", job("wiki", "wiki.example.org"), "", 3, 0) // as an earlier release asks
+}
+
+func TestOnlyIngressNodesGetTheUsersThatTagsName(t *testing.T) {
+	w := newTestAPI(t)
+	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: nodeID, Name: "in", Attributes: map[string]string{cluster.AttributeIngress: "1"}}})
+	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: otherID, Name: "out"}})
+	var index uint64
+	check := func(request, body, want string) {
+		t.Helper()
+		w.expect("", request, body, 200, "")
+		response, err := w.asNode(nodeID).IdleServices(t.Context(), nodeID, api.Query{Index: index, Params: map[string][]string{"changed": {"true"}}})
+		if err != nil || fmt.Sprint(response.Users) != want {
+			t.Fatalf("%+v: %v, want the users %s", response, err, want)
+		}
+		index = response.Index
+	}
+	const prefix = "traefik.http.middlewares."
+	check("PUT /v1/jobs", `{"Job": `+taggedJob("shop", "default", "ingress.host=a.test", prefix+"a.basicAuth.usersItem=staff", prefix+"b.basicauth.usersitem=password")+`}`, "[]")
+	check("PUT /v1/var/nomad/jobs/shop", `{"Items": {"staff": "ann:{SHA}a\nbob:plain", "other": "cid:{SHA}c", "password": "hunter"}}`, "[{default shop staff [ann:{SHA}a]}]")
+	check("PUT /v1/var/nomad/jobs/shop", `{"Items": {"staff": "ann:{SHA}b"}}`, "[{default shop staff [ann:{SHA}b]}]")
+	if _, err := w.asNode(otherID).IdleServices(t.Context(), otherID, api.Query{}); cluster.CodeOf(err) != cluster.CodeForbidden {
+		t.Errorf("a node without an ingress: %v, want CodeForbidden", err)
+	}
+	check("DELETE /v1/job/shop", "", "[]")
 }

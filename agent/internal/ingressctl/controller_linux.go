@@ -88,9 +88,10 @@ type Controller struct {
 	hasTable    bool
 	tableOffers []route.TaggedService // from which table was built
 
-	mu       sync.Mutex // guards the fields below
-	table    route.Table
-	problems []route.Problem
+	mu           sync.Mutex // guards the fields below
+	table        route.Table
+	problems     []route.Problem
+	authProblems []route.Problem // see resolveAuth
 }
 
 // RemoveLeftovers stops the proxy of an earlier agent and removes its directory, if there is one.
@@ -221,15 +222,19 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 func (c *Controller) buildConfig() ingress.RoutingConfig {
 	settings := &c.cfg.Agent.Ingress
 	offers := c.offers()
-	needsOverlay := hasOverlayBackend(c.cfg.Directory.Catalog(), c.cfg.Directory.Members())
-	if !c.needsOverlay.Swap(needsOverlay) && needsOverlay && c.cfg.JoinOverlay != nil {
-		c.cfg.JoinOverlay()
-	}
 	entries, names := configuredEntries(c.cfg.Agent)
 	if !c.hasTable || !reflect.DeepEqual(offers, c.tableOffers) { // most changes of the directory affect no route
 		c.buildTable(offers, names)
 	}
-	table := c.table // only this goroutine writes it
+	catalog := c.cfg.Directory.Catalog()
+	c.mu.Lock()
+	table := c.table
+	table.Middlewares, c.authProblems = resolveAuth(table.Middlewares, c.idle.users, catalog)
+	c.mu.Unlock()
+	needsOverlay := hasOverlayBackend(catalog, c.cfg.Directory.Members(), table.Middlewares)
+	if !c.needsOverlay.Swap(needsOverlay) && needsOverlay && c.cfg.JoinOverlay != nil {
+		c.cfg.JoinOverlay()
+	}
 	entries = withServiceProtocols(settings, entries, table)
 	f := ingress.RoutingConfig{Entries: entries, Table: table, Certificates: c.certificates.Certificates(), Challenges: c.certificates.Challenges(), Ordering: c.certificates.Ordering(), Signed: c.certificates.OnDemandDomains(), AccessLog: settings.AccessLog}
 	f.Names, f.Validating = c.cfg.DNSAddress, c.certificates.Validating()
@@ -262,7 +267,7 @@ func (c *Controller) buildTable(offers []route.TaggedService, entries []string) 
 
 // hasOverlayBackend reports whether any backend has an address in the overlay range. Backends
 // count before their checks pass, so that the tunnel is up for their first request.
-func hasOverlayBackend(catalog *cluster.Catalog, members []cluster.Member) bool {
+func hasOverlayBackend(catalog *cluster.Catalog, members []cluster.Member, middlewares map[string]route.Middleware) bool {
 	var ranges []netip.Prefix
 	for _, m := range members {
 		if m.Tunnel == nil {
@@ -273,9 +278,16 @@ func hasOverlayBackend(catalog *cluster.Catalog, members []cluster.Member) bool 
 	if len(ranges) == 0 {
 		return false
 	}
+	inOverlay := func(backend netip.AddrPort) bool {
+		return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(backend.Addr()) })
+	}
 	for e := range catalog.IngressEndpoints {
-		backend, ok := route.EndpointOf(&e.Endpoint)
-		if ok && slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(backend.Address.Addr()) }) {
+		if backend, ok := route.EndpointOf(&e.Endpoint); ok && inOverlay(backend.Address) {
+			return true
+		}
+	}
+	for _, m := range middlewares {
+		if m.ForwardAuth != nil && m.ForwardAuth.Network != nil && slices.ContainsFunc(m.ForwardAuth.Network.Backends, inOverlay) {
 			return true
 		}
 	}
@@ -383,7 +395,7 @@ func Register(mux *http.ServeMux, self cluster.ID, current func() *Controller) {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		state.Problems = append(slices.Clone(c.problems), state.Problems...)
+		state.Problems = slices.Concat(c.problems, c.authProblems, state.Problems)
 		state.Entries = append(c.virtualIPEntries(), state.Entries...)
 		return state, err
 	})

@@ -18,6 +18,7 @@ func (c *Controller) routeCachePath() string { return filepath.Join(c.cfg.Dir, "
 
 // loadRouteCache reports whether there is a usable cache.
 func (c *Controller) loadRouteCache() bool {
+	c.loadUserCache()
 	var services []api.IdleService
 	err := atomicfile.ReadJSON(c.routeCachePath(), &services)
 	if err == nil {

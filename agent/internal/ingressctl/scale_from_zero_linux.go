@@ -38,6 +38,7 @@ type idleServices struct {
 	known   chan struct{}         // closed after the first response
 	changed chan struct{}         // signaled after each change
 	offers  []route.TaggedService // guarded by Controller.mu
+	users   []api.IngressUsers    // likewise
 }
 
 // watchIdleServices follows the idle services with blocking queries until ctx is done.
@@ -45,7 +46,7 @@ func (c *Controller) watchIdleServices(ctx context.Context) error {
 	var epoch, index uint64
 	var services []api.IdleService
 	markKnown := sync.OnceFunc(func() { close(c.idle.known) })
-	saved := false // the cache has services
+	saved, usersSaved := false, false // the caches are current
 	for ctx.Err() == nil {
 		resp, err := c.cfg.API.IdleServices(ctx, c.cfg.Self, api.Query{Index: index, Params: url.Values{"changed": {"true"}, "epoch": {strconv.FormatUint(epoch, 10)}}})
 		delay := batchDelay
@@ -59,6 +60,12 @@ func (c *Controller) watchIdleServices(ctx context.Context) error {
 			}
 		default:
 			epoch, index = resp.Epoch, resp.Index
+			if changed := c.setUsers(resp.Users); changed || !usersSaved {
+				err := c.saveUserCache(resp.Users)
+				if usersSaved = err == nil; !usersSaved {
+					c.cfg.Logger.Warn("cannot cache the users of routes for use while no server is reachable", "err", err)
+				}
+			}
 			if next := mergeIdleServices(services, resp); !saved || !reflect.DeepEqual(next, services) {
 				services = next
 				c.setIdleServices(services)

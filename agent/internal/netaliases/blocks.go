@@ -86,6 +86,30 @@ func (a *alias) addBlock(block cluster.PublishedAlias) {
 	}
 }
 
+// Backends returns the addresses that get a connection to a TCP port of an alias block, for a client that
+// is not a member of its network. With onlyShared, members need a domain, as for a client in another
+// namespace.
+func Backends(catalog *cluster.Catalog, name cluster.NetworkAlias, port uint16, onlyShared bool) (all []netip.AddrPort) {
+	target := func(m aliasMember) uint16 {
+		if m.block.Headless {
+			return port
+		}
+		return m.target(cluster.TransportPort{Port: port})
+	}
+	var members []aliasMember
+	for _, e := range catalog.NetworkEndpoints(name.Network) {
+		for _, block := range e.Blocks {
+			if block.Name == name.Alias && len(e.Addresses) > 0 && (e.Domain != "" || !onlyShared) {
+				members = append(members, aliasMember{e.NetworkEndpoint, block, e.Suspect})
+			}
+		}
+	}
+	for _, m := range best(members, func(m aliasMember) bool { return target(m) != 0 }) {
+		all = append(all, netip.AddrPortFrom(m.Addresses[0], target(m)))
+	}
+	return all
+}
+
 // Forwarding describes where the virtual IP of an alias leads. All addresses are sorted.
 type Forwarding struct {
 	Ports    map[cluster.TransportPort][]netip.AddrPort // nil unless an alias block has ports
