@@ -14,7 +14,7 @@ func RouteKinds() []Kind { return []Kind{Ingress, HTTPRoute, IngressRoute} }
 // DeclaredRoute is one route of an object.
 type DeclaredRoute struct {
 	Object *Object
-	Tags   []string // of a router that denies all requests
+	Tags   []string // of a router that redirects or denies all requests
 	// ExplicitPriority means that the object sets the priority, which otherwise follows from the rule.
 	ExplicitPriority bool
 }

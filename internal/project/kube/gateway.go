@@ -146,7 +146,7 @@ func readParents(spec field, r *route) (attached []Listener) {
 		warnIfInternal(parent, parent.node.Str("name")+" "+section)
 		listeners, known := spec.object.Listeners[key]
 		if !known {
-			attached = append(attached, Listener{TLS: secureListener().MatchString(section) || port == 443})
+			attached = append(attached, Listener{Name: section, Port: port, TLS: secureListener().MatchString(section) || port == 443})
 			if !spec.get("hostnames").isSet() {
 				parent.warn("its listeners are unknown, so the route is served for all host names: apply the Gateway too, or set hostnames")
 			} else if key != "" && !strings.HasPrefix(key, spec.object.Namespace+"/") { // it may exist, and be unreadable

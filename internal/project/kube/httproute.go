@@ -4,17 +4,25 @@ package kube
 
 import (
 	"cmp"
+	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
-
-	"github.com/cluster/cluster/internal/project/kube/manifest"
 )
+
+// httpRule is a rule of an HTTPRoute. It has a backend, a redirect or neither.
+type httpRule struct {
+	field
+	backend, redirect field
+	filters           []field
+}
 
 func (t *translator) readHTTPRoute(root field) {
 	spec := root.get("spec")
 	var base route
-	hosts, plain := servedHosts(spec.get("hostnames"), readParents(spec, &base))
+	listeners := readParents(spec, &base)
+	hosts, plain := servedHosts(spec.get("hostnames"), listeners)
 	if len(hosts) == 0 {
 		root.ignore()
 		return
@@ -24,16 +32,8 @@ func (t *translator) readHTTPRoute(root field) {
 			base.lacksProtection(a, "this annotation is not supported: "+protectionAdvice)
 		}
 	}
-	for _, rule := range spec.get("rules").list() {
-		rule.ignore("name")
-		rule.get("timeouts").noEffect("the ingress limits only the time in which a request is idle")
-		backend := t.chooseBackend(rule)
-		if !backend.exists() {
-			if rule.ignore(); redirectsToHTTPS(rule.node) {
-				continue
-			}
-			rule.warn("a rule without a Service as its backend is not served")
-		}
+	for _, f := range spec.get("rules").list() {
+		rule := t.readHTTPRule(f)
 		matches := rule.get("matches").list()
 		if len(matches) == 0 {
 			matches = []field{rule.get("matches")}
@@ -41,49 +41,94 @@ func (t *translator) readHTTPRoute(root field) {
 		for _, m := range matches[:min(len(matches), maxRoutes+1)] {
 			r := base
 			path, typ, more := readHTTPMatch(m, &r)
-			if backend.exists() {
-				for _, filter := range slices.Concat(rule.get("filters").list(), backend.get("filters").list()) {
-					t.readFilter(filter, &r, path)
-				}
+			for _, filter := range rule.filters {
+				t.readFilter(filter, &r, path)
+			}
+			if rule.redirect.exists() {
+				t.addRedirect(&r, rule, path, listeners)
 			}
 			for _, host := range hosts {
 				if t.routeCounts[root.object.Ref] > maxRoutes {
 					root.ignore()
 					return
 				}
-				r.tls = !plain[host] || t.isRedirected(host)
-				if r.match(m, host, path, typ, more...); backend.exists() {
-					t.addRoute(r, backend.get("name"), backend.get("port"))
-				} else {
-					t.register(r, root.object, nil)
-				}
+				r := r
+				r.match(m, host, path, typ, more...)
+				t.addHTTPRoute(r, rule, host, plain[host])
 			}
 		}
 	}
 }
 
-func redirectsToHTTPS(rule *manifest.Node) bool {
-	return slices.ContainsFunc(rule.All("filters"), func(filter *manifest.Node) bool {
-		return filter.Str("requestRedirect", "scheme") == "https" && filter.Get("requestRedirect", "hostname") == nil && filter.Get("requestRedirect", "path") == nil
-	})
+func (t *translator) readHTTPRule(f field) httpRule {
+	f.ignore("name")
+	f.get("timeouts").noEffect("the ingress limits only the time in which a request is idle")
+	rule := httpRule{field: f, backend: t.chooseBackend(f), filters: f.get("filters").list()}
+	if rule.backend.exists() {
+		rule.filters = append(rule.filters, rule.backend.get("filters").list()...)
+	}
+	switch i := slices.IndexFunc(rule.filters, func(filter field) bool { return filter.node.Str("type") == "RequestRedirect" }); {
+	case i >= 0:
+		rule.redirect = rule.filters[i].get("requestRedirect")
+		if !rule.redirect.exists() {
+			rule.redirect.required()
+		}
+		rule.filters[i].ignore("type")
+		f.get("backendRefs").noEffect("the rule redirects all of its requests")
+		rule.filters = slices.Delete(rule.filters, i, i+1)
+	case !rule.backend.exists():
+		f.ignore()
+		f.warn("a rule without a Service as its backend is not served")
+		rule.filters = nil
+	}
+	return rule
 }
 
-// noteRedirects notes the hosts that an HTTPRoute redirects to HTTPS. "" stands for all.
-func (t *translator) noteRedirects(root field) {
-	if !slices.ContainsFunc(root.node.All("spec", "rules"), redirectsToHTTPS) {
+// addHTTPRoute adds the route for one match of a rule and one host. plain means that the host has an HTTP
+// listener.
+func (t *translator) addHTTPRoute(r route, rule httpRule, host string, plain bool) {
+	add := func(r route) {
+		if rule.backend.exists() && !rule.redirect.exists() {
+			t.addRoute(r, rule.backend.get("name"), rule.backend.get("port"))
+		} else {
+			t.register(r, rule.object, nil)
+		}
+	}
+	// A rule that has an expression for its host claims no host name; see HostClaims in package route.
+	matchHosts := func(pattern string) {
+		r.rule = strings.Replace(r.rule, hostRule(host), "HostRegexp(`(?i)^"+pattern+"$`)", 1)
+	}
+	suffix, isWildcard := strings.CutPrefix(host, "*")
+	https := t.redirectToHTTPS(host)
+	status := https.status
+	if status != 0 {
+		r.uses = append(slices.Clone(r.uses), https.source)
+	}
+	r.tls = !plain || status != 0 && !r.redirects
+	switch {
+	case redirectsAllToHTTPS(rule.node):
+		// The host's routes redirect by themselves. This one gets the other requests, from no project.
+		matchHosts(strings.Replace(regexp.QuoteMeta(host), `\*`, ".+", 1))
+		r.variant, r.priority, r.tls = "/https", 1, false
+		add(r)
 		return
+	case r.redirects && redirectsToHTTPS(rule.redirect.node):
+		r.variant = "/https"
+		r.priority++ // above the route that serves the same path
+	case !r.redirects && status != 0 && status != http.StatusFound && !t.Cluster.hasOlderNodes():
+		r.options = map[string]string{"tls.redirectstatus": strconv.Itoa(status)}
 	}
-	hosts := root.node.All("spec", "hostnames")
-	for _, host := range hosts {
-		t.redirected[host.Text] = true
+	if add(r); isWildcard {
+		// The wildcard of a rule covers one label. Deeper names rank below all other routes, so that they stay
+		// with the projects that serve them.
+		matchHosts(`.+\.[^.]+` + regexp.QuoteMeta(suffix))
+		r.variant += "/deep"
+		r.priority += deepWildcardPriority + min(len(host), 255)*2*wildcardHostPriority
+		add(r)
 	}
-	t.redirected[""] = t.redirected[""] || len(hosts) == 0
 }
 
-func (t *translator) isRedirected(host string) bool {
-	_, parent, _ := strings.Cut(host, ".")
-	return t.redirected[""] || t.redirected[host] || t.redirected["*."+parent]
-}
+const deepWildcardPriority = -1_000_000_000
 
 // chooseBackend returns the backend with the highest weight, or the zero field.
 func (t *translator) chooseBackend(rule field) field {
@@ -157,17 +202,15 @@ func (t *translator) readFilter(f field, r *route, prefix string) {
 	case "ResponseHeaderModifier":
 		r.middlewares = append(r.middlewares, headerChanges(f.get("responseHeaderModifier"), "headers.customresponseheaders."))
 	case "URLRewrite":
-		f.get("urlRewrite", "hostname").noEffect("the backend gets the host name of the request")
+		if host := readHost(f.get("urlRewrite", "hostname")); host != "" {
+			r.middlewares = append(r.middlewares, middleware{"headers.customrequestheaders.Host": host})
+		}
 		path := f.get("urlRewrite", "path")
 		if path.ignore("type"); path.get("replaceFullPath").exists() {
 			r.middlewares = append(r.middlewares, middleware{"replacepath.path": path.get("replaceFullPath").str()})
 		} else if replacement := path.get("replacePrefixMatch"); replacement.exists() {
-			to, rest := strings.TrimRight(replacement.str(), "/"), "(.*)"
-			if to == "" { // the result must start with a slash
-				to, rest = "/", "/?(.*)"
-			}
-			r.middlewares = append(r.middlewares, middleware{"replacepathregex.regex": "^" + regexp.QuoteMeta(strings.TrimRight(prefix, "/")) + rest,
-				"replacepathregex.replacement": to + "${1}"})
+			pattern, to := replacePrefix(prefix, replacement.str())
+			r.middlewares = append(r.middlewares, middleware{"replacepathregex.regex": "^" + pattern + "(.*)", "replacepathregex.replacement": to + "${1}"})
 		}
 	case "RequestMirror", "CORS":
 		f.noEffect("this type of filter is not supported")
@@ -179,6 +222,15 @@ func (t *translator) readFilter(f field, r *route, prefix string) {
 			r.lacksProtection(f, "this filter is not supported: refer to a Traefik Middleware instead")
 		}
 	}
+}
+
+// replacePrefix returns an expression for the prefix of a path, and its replacement.
+func replacePrefix(prefix, replacement string) (pattern, to string) {
+	pattern, to = regexp.QuoteMeta(strings.TrimRight(prefix, "/")), strings.TrimRight(replacement, "/")
+	if to == "" { // the result must start with a slash
+		return pattern + "/?", "/"
+	}
+	return pattern, to
 }
 
 // headerChanges sets the headers that the modifier adds, instead of appending to them.

@@ -4,7 +4,10 @@ package kube
 
 import (
 	"cmp"
+	"math"
+	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/internal/text/lazy"
@@ -12,11 +15,12 @@ import (
 
 // ingressOptions are what the class and the annotations say about the paths of an Ingress.
 type ingressOptions struct {
-	class       string
-	useRegexp   bool
-	rewrite     string
-	priority    int    // 0 if it has none
-	pathMatcher string // a key of pathMatchers, or ""
+	class        string
+	useRegexp    bool
+	rewrite      string
+	rewriteField field  // its annotation
+	priority     int    // 0 if it has none
+	pathMatcher  string // a key of pathMatchers, or ""
 }
 
 // pathMatchers has the values of Traefik's router.pathmatcher.
@@ -102,14 +106,54 @@ func (t *translator) readIngress(root field) {
 	}
 }
 
-var captureGroup = lazy.Regexp(`\$(\d)`)
+var (
+	captureGroup   = lazy.Regexp(`\$(\d)`)
+	namedVariable  = lazy.Regexp(`\$\{?[a-zA-Z_]\w*`)
+	absoluteTarget = lazy.Regexp(`^((?:https?|\$scheme)://(?:\$host\b|\$http_host\b|[^/?$]+))(.*)$`)
+)
+
+// rewrite returns the middlewares for a rewrite-target. As in nginx, a URL redirects, and a query precedes that
+// of the request, or replaces it if it ends in "?".
+func (t *translator) rewrite(f field, path string) []middleware {
+	target, origin := strings.TrimSpace(f.str()), ""
+	if match := absoluteTarget().FindStringSubmatch(target); match != nil {
+		origin, target = match[1], match[2]
+	}
+	if variable := namedVariable().FindString(target); variable != "" {
+		f.warn("the variable %.40s is not supported, and is empty: use a capture group, such as $1", variable)
+	}
+	target, query, hasQuery := strings.Cut(captureGroup().ReplaceAllString(target, "$${$1}"), "?")
+	all := []middleware{{"replacepathregex.regex": "(?i)^" + path + ".*", "replacepathregex.replacement": cmp.Or(target, "/")}}
+	if hasQuery && t.canUse(f) {
+		all[0]["replacepathregex.query"] = cmp.Or(query, "?")
+	}
+	if origin != "" {
+		origin = strings.NewReplacer("$scheme", "${1}", "$host", "${2}", "$http_host", "${2}${3}").Replace(origin)
+		all = append(all, t.redirect(urlOrigin+"(.*)", origin+"${4}", http.StatusFound))
+	}
+	return all
+}
+
+var nginxSize = lazy.Regexp(`(?i)^(\d{1,12})([kmg]?)$`)
+
+// limitBody limits the size of request bodies. A size of 0 means no limit.
+func (t *translator) limitBody(r *route, f field) {
+	match := nginxSize().FindStringSubmatch(strings.TrimSpace(f.str()))
+	if match == nil {
+		f.noEffect("nginx does not accept this size either: write one such as 512k, 50m or 2g")
+		return
+	}
+	size, _ := strconv.ParseInt(match[1], 10, 64)
+	if size = min(size, math.MaxInt64>>30) << map[string]int{"k": 10, "m": 20, "g": 30}[strings.ToLower(match[2])]; size > 0 && t.canUse(f) {
+		r.middlewares = append(slices.Clone(r.middlewares), middleware{"buffering.maxrequestbodybytes": strconv.FormatInt(size, 10), "buffering.streamrequest": "true"})
+	}
+}
 
 // pathRoutes returns the routes of one path of an Ingress.
 func (t *translator) pathRoutes(o ingressOptions, r route, host string, p field) (routes []route) {
 	path, pathType := cmp.Or(p.get("path").str(), "/"), p.get("pathType").oneOf("ImplementationSpecific", "Prefix", "Exact")
 	if o.rewrites(path) {
-		r.middlewares = append(slices.Clone(r.middlewares), middleware{"replacepathregex.regex": "(?i)^" + path + ".*",
-			"replacepathregex.replacement": captureGroup().ReplaceAllString(o.rewrite, "$${$1}")})
+		r.middlewares = slices.Concat(r.middlewares, t.rewrite(o.rewriteField, path))
 	}
 	paths, typ := []string{path}, stringPrefix
 	cause, isRegexpHost := t.regexpHosts[host]
@@ -149,8 +193,9 @@ var matchingAnnotation = lazy.Regexp(`regex|match|alias|rule|path-type|priority|
 var controllerAnnotation = lazy.Regexp(`^([^/]*(ingress|router|apisix)[^/]*|nginx\.(org|com)|haproxy\.org|konghq\.com)/`)
 
 const (
+	nginxPrefix      = "nginx.ingress.kubernetes.io/"
 	traefikPrefix    = "traefik.ingress.kubernetes.io/"
-	protectionAdvice = "use a Traefik Middleware with forwardAuth or ipAllowList, or the application's own login"
+	protectionAdvice = "use a Traefik Middleware with basicAuth, forwardAuth or ipAllowList, or the application's own login"
 )
 
 // isProtective reports whether an annotation of a Service or an HTTPRoute can restrict access to a route.
@@ -159,12 +204,19 @@ func isProtective(key string) bool {
 	return controllerAnnotation().MatchString(key) && protectiveAnnotation().MatchString(name)
 }
 
-// harmlessAnnotations ask for what the ingress does anyway: it has no limits on bodies, buffers nothing
-// and supports WebSocket.
-var harmlessAnnotations = lazy.Regexp(`^(proxy-(body-size|buffering|request-buffering|buffer-size|buffers-number|(read|send|connect)-timeout|http-version)|client-(max-)?body-\w+(-size)?|websocket-services)$`)
+// harmlessAnnotations ask for what the ingress does anyway: it waits for backends, buffers nothing,
+// supports WebSocket, and reads both of Traefik's rule syntaxes.
+var harmlessAnnotations = lazy.Regexp(`^(proxy-(body-size|buffering|request-buffering|buffer-size|buffers-number|(read|send|connect)-timeout|http-version)|client-(max-)?body-\w+(-size)?|websocket-services|router\.rulesyntax)$`)
 
 // backendSchemes has the scheme for each supported backend-protocol. "" is the default.
-var backendSchemes = map[string]string{"HTTP": "", "AUTO_HTTP": "", "HTTPS": "https", "GRPCS": "https", "GRPC": "h2c"}
+var backendSchemes = map[string]string{"HTTP": "", "AUTO_HTTP": clientScheme, "HTTPS": "https", "GRPCS": "https", "GRPC": "h2c"}
+
+// clientScheme stands for HTTPS if the route has TLS, and for HTTP otherwise.
+const clientScheme = "client"
+
+// sessionCookieOptions has the option of a sticky cookie for each annotation of ingress-nginx.
+var sessionCookieOptions = map[string]string{"session-cookie-name": "name", "session-cookie-path": "path", "session-cookie-domain": "domain",
+	"session-cookie-samesite": "samesite", "session-cookie-secure": "secure", "session-cookie-expires": "maxage", "session-cookie-max-age": "maxage"}
 
 func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOptions) {
 	if o.class = ingressClass(root); o.class == "" {
@@ -172,9 +224,11 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 	} else if !o.mayBeNginx() && strings.Contains(o.class, "traefik") {
 		r.controller = traefikIngress
 	}
-	var unknown []field
+	var unknown, bodySizes []field
+	auth := nginxAuth{root, map[string]field{}}
 	for _, a := range root.get("metadata", "annotations").entries() {
-		prefix, name, _ := strings.Cut(a.key(), "/")
+		_, name, _ := strings.Cut(a.key(), "/")
+		isNginx := strings.HasPrefix(a.key(), nginxPrefix)
 		if a.key() == "kubernetes.io/ingress.allow-http" {
 			r.tls = r.tls || !a.boolOr(true)
 		}
@@ -185,14 +239,20 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 			r.controller = traefikIngress
 		}
 		switch value := a.str(); {
-		case prefix == "nginx.ingress.kubernetes.io" && !o.mayBeNginx() && slices.Contains([]string{"rewrite-target", "use-regex", "backend-protocol"}, name):
+		case isNginx && !o.mayBeNginx() && slices.Contains([]string{"rewrite-target", "use-regex", "backend-protocol"}, name):
 			a.noEffect("it is for ingress-nginx, and the Ingress has another class: remove it, or change the class")
+		case isNginx && strings.HasPrefix(name, "auth-"):
+			auth.annotations[name] = a
+		case isNginx && name == "satisfy":
+			a.noEffect("a request must pass all of the route's protections", "all")
+		case (name == "proxy-body-size" || name == "client-max-body-size") && o.mayBeNginx():
+			bodySizes = append(bodySizes, a)
 		case name == "router.priority":
-			o.priority = traefikPriority(a.int(0))
+			o.priority = readPriority(a)
 		case name == "router.pathmatcher" && !strings.Contains(o.class, "nginx"):
 			o.pathMatcher = a.oneOf("PathPrefix", "Path", "PathRegexp")
 		case name == "rewrite-target":
-			o.rewrite = value
+			o.rewrite, o.rewriteField = value, a
 		case name == "canary" && a.bool():
 			r.invalid = true
 			a.warn("traffic is not split, so this Ingress is left out: remove it when you promote the canary")
@@ -200,7 +260,7 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 			o.useRegexp = a.bool()
 		case name == "force-ssl-redirect" || name == "http-to-https" || name == "router.tls":
 			r.tls = r.tls || a.bool()
-		case name == "router.tls.certresolver":
+		case name == "router.tls.certresolver" || strings.HasPrefix(name, "router.tls.domains."):
 			r.tls = true
 		case name == "router.entrypoints":
 			r.options = map[string]string{"entrypoints": value}
@@ -221,7 +281,9 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 		case name == "whitelist-source-range" || name == "allowlist-source-range":
 			r.middlewares = append(r.middlewares, middleware{"ipallowlist.sourcerange": strings.ReplaceAll(value, " ", "")})
 		case name == "affinity" && value == "cookie":
-			r.balancer = map[string]string{"loadbalancer.sticky.cookie": "true"}
+			r.balancer = map[string]string{"loadbalancer.sticky.cookie": "true", "loadbalancer.sticky.cookie.httponly": "true"}
+		case sessionCookieOptions[name] != "" && r.balancer != nil: // affinity is sorted before it
+			r.balancer["loadbalancer.sticky.cookie."+sessionCookieOptions[name]] = value
 		case harmlessAnnotations().MatchString(name):
 		case protectiveAnnotation().MatchString(name) || name == "scheme" && value == "internal" || name == "ssl-passthrough":
 			if a.isSet() {
@@ -231,12 +293,16 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 			unknown = append(unknown, a)
 		}
 	}
+	t.readNginxAuth(r, auth)
 	for _, a := range unknown {
 		if len(r.middlewares) > 0 && matchingAnnotation().MatchString(a.key()) && a.isSet() {
 			r.lacksProtection(a, "this annotation is not supported, and can decide which requests are restricted: list the hosts and paths in the rules")
 		} else {
 			a.noEffect("the ingress does not know this annotation: use a Traefik Middleware instead")
 		}
+	}
+	for _, a := range bodySizes {
+		t.limitBody(r, a)
 	}
 	return o
 }

@@ -94,7 +94,7 @@ func TestRoutes(t *testing.T) {
 	traefik := func(middleware string) string {
 		return obj(IngressRoute, "r", "spec: {entryPoints: [websecure], tls: {certResolver: le}, routes: [{match: 'Host(`a.example.org`)', middlewares: [{name: m}], services: [{name: web, port: 80}]}]}") + middleware + backend
 	}
-	const basicAuth = "nginx.ingress.kubernetes.io/auth-type: basic"
+	const digestAuth = "nginx.ingress.kubernetes.io/auth-type: digest"
 	play(t, []scenario{
 		{name: "a prefix matches whole segments", manifests: ingress("", "path: /api/, pathType: Prefix"),
 			want: want(`service { name = "web" port = "8080"`, "rule=Host(`a.example.org`) && (Path(`/api`) || PathPrefix(`/api/`))")},
@@ -109,12 +109,12 @@ func TestRoutes(t *testing.T) {
 		{name: "gRPC backend", manifests: ingress("nginx.ingress.kubernetes.io/backend-protocol: GRPC", "path: /"), want: want("scheme=h2c")},
 		{name: "FastCGI backend", manifests: ingress("nginx.ingress.kubernetes.io/backend-protocol: FCGI", "path: /"), want: want("warning …backend-protocol: has no effect")},
 		{name: "allowlist", manifests: ingress("nginx.ingress.kubernetes.io/whitelist-source-range: '10.0.0.0/8, ::1'", "path: /"), want: want("ipallowlist.sourcerange=10.0.0.0/8,::1", ".middlewares=i-")},
-		{name: "authentication", manifests: ingress(basicAuth, "path: /"), want: want("unprotected …the route is left out", "!traefik")},
-		{name: "a broader route does not get the requests", manifests: ingress(basicAuth, "path: /admin, pathType: Prefix") + obj(Ingress, "all", "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}"),
+		{name: "authentication", manifests: ingress(digestAuth, "path: /"), want: want("unprotected …the route is left out", "!traefik")},
+		{name: "a broader route does not get the requests", manifests: ingress(digestAuth, "path: /admin, pathType: Prefix") + obj(Ingress, "all", "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}"),
 			want: want("unprotected …left out", "ipallowlist.sourcerange=0.0.0.0/32…Path(`/admin`)")},
 		{name: "wildcard certificate", manifests: strings.Replace(ingress("", "path: /"), "spec: {", "spec: {tls: [{hosts: ['*.example.org']}],", 1), want: want("tls=true")},
 		{name: "internal class", manifests: ingress("kubernetes.io/ingress.class: nginx-internal", "path: /"), want: want("warning …any client that reaches it")},
-		{name: "accepted without authentication", manifests: ingress(basicAuth, "path: /"), accept: true, want: want("warning …served without it", "rule=Host")},
+		{name: "accepted without authentication", manifests: ingress(digestAuth, "path: /"), accept: true, want: want("warning …served without it", "rule=Host")},
 		{name: "unknown annotation", manifests: ingress("nginx.ingress.kubernetes.io/enable-cors: 'true', example.org/owner: a", "path: /"), want: want("warning …enable-cors: has no effect", "!owner")},
 		{name: "HTTPRoute", manifests: obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g}], hostnames: ['*.example.org'], rules: [{backendRefs: [{name: web, port: 80}],"+
 			"matches: [{path: {value: /a}, method: GET, headers: [{name: X, value: z}]}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}]}]}") + backend,
@@ -133,7 +133,7 @@ func TestRoutes(t *testing.T) {
 			want: want("headers.customrequestheaders.X-A=\"", "headers.framedeny=true", "entrypoints=websecure", "tls=true")},
 		{name: "missing middleware", manifests: traefik(""), want: want(`unprotected …no Middleware "m"`, "!traefik")},
 		{name: "circular chain", manifests: traefik(obj(Middleware, "m", "spec: {chain: {middlewares: [{name: m}, {name: m}]}}")), want: want("unprotected …circular", "!traefik")},
-		{name: "basicAuth", manifests: traefik(obj(Middleware, "m", "spec: {basicAuth: {secret: s}}")), want: want("unprotected …in a Secret", "!traefik")},
+		{name: "digestAuth", manifests: traefik(obj(Middleware, "m", "spec: {digestAuth: {secret: s}}")), want: want("unprotected …use basicAuth", "!traefik")},
 	})
 }
 
@@ -160,6 +160,9 @@ func withSpec(manifests, fields string) string {
 
 func TestRoutePrecedence(t *testing.T) {
 	const specific = "ImplementationSpecific"
+	matching := func(name, match string) string {
+		return obj(HTTPRoute, name, "spec: {hostnames: [a.test], rules: [{matches: [{"+match+"}], backendRefs: [{name: web, port: 80}]}]}")
+	}
 	for name, manifests := range map[string]string{
 		"IngressRoute over Ingress":       ingressRouteTo("high", "Host(`a.test`) && PathPrefix(`/a`)", "") + ingressTo("low", "a.test", "Prefix", "/"),
 		"Ingress over IngressRoute":       ingressTo("high", "a.test", "Prefix", "/a/b") + ingressRouteTo("low", "Host(`a.test`) && PathPrefix(`/a`)", ""),
@@ -172,6 +175,8 @@ func TestRoutePrecedence(t *testing.T) {
 		"exact over prefix":               ingressTo("high", "a.test", "Exact", "/a") + ingressTo("low", "a.test", "Prefix", "/a/"),
 		"longer path over expression":     ingressTo("high", "a.test", specific, "/admin") + annotated(ingressTo("low", "a.test", specific, "/(.*)"), useRegex),
 		"a prefix counts its final slash": ingressTo("high", "a.test", "Prefix", "/api") + annotated(ingressTo("low", "a.test", specific, "/(.*)"), useRegex),
+		"method over headers":             matching("high", "method: GET") + matching("low", "headers: [{name: A, value: a}, {name: B, value: b}]"),
+		"header over query":               matching("high", "headers: [{name: A, value: a}]") + matching("low", "queryParams: [{name: a, value: a}, {name: b, value: b}]"),
 		"path over default backend":       ingressTo("high", "a.test", "Prefix", "/") + obj(Ingress, "low", "spec: {rules: [{host: a.test}], defaultBackend: "+toWeb+"}"),
 	} {
 		objects, _ := load(t, manifests+webService+web("", ""))
@@ -217,7 +222,7 @@ func TestLeftOutRoutesAreDenied(t *testing.T) {
 	play(t, []scenario{
 		{name: "second host of a rule", manifests: ingressRouteTo("a", "Host(`a.test`) || Host(`b.test`)", "") + ingressRouteTo("b", "Host(`b.test`)", "priority: 100, middlewares: [{name: m}]") + backend,
 			want: want("unprotected …no Middleware", "0.0.0.0/32…rule=Host(`b.test`)")},
-		{name: "another namespace may serve the host", manifests: annotated(admin, "nginx.ingress.kubernetes.io/auth-url: x") + backend, want: want("unprotected …left out", denied)},
+		{name: "another namespace may serve the host", manifests: annotated(admin, "nginx.ingress.kubernetes.io/auth-tls-secret: x") + backend, want: want("unprotected …left out", denied)},
 		{name: "no Service", manifests: to("deny") + root, want: want("warning …no such Service", denied)},
 		{name: "no pods", manifests: to("deny") + obj(Service, "deny", "spec: {ports: [{port: 80}]}") + root, want: want("warning …leads nowhere", denied)},
 		{name: "no port", manifests: strings.Replace(admin, "80", "81", 1) + root, want: want("warning …no such TCP port", denied)},
@@ -240,9 +245,6 @@ func TestRouteOptions(t *testing.T) {
 	traefik := withSpec(ingress, "ingressClassName: traefik")
 	httpsService := strings.Replace(webService, "name: http", "name: https-web", 1) + pods
 	httpRoute := obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g}], hostnames: [a.test], rules: [{backendRefs: [{name: web, port: 80}]}]}") + webService + pods
-	forwardAuth := func(address string) string {
-		return ingressRouteTo("r", "Host(`a.test`)", "middlewares: [{name: m}]") + obj(Middleware, "m", "spec: {forwardAuth: {address: '"+address+"'}}") + webService + pods
-	}
 	play(t, []scenario{
 		{name: "Traefik's Ingress to an HTTPS port", manifests: traefik + httpsService, want: want("scheme=https")},
 		{name: "IngressRoute to an HTTPS port", manifests: ingressRouteTo("r", "Host(`a.test`)", "") + httpsService, want: want("scheme=https")},
@@ -253,10 +255,6 @@ func TestRouteOptions(t *testing.T) {
 			want: want("scheme=h2c", "loadbalancer.sticky.cookie.name=c")},
 		{name: "a route does not inherit another's scheme", manifests: annotated(ingressTo("g", "b.test", "Prefix", "/"), "nginx.ingress.kubernetes.io/backend-protocol: GRPC") + ingress + webService + pods,
 			want: want("scheme=h2c…scheme=http\"")},
-		{name: "forwardAuth to another namespace", manifests: forwardAuth("http://authelia.auth:9091/"), cluster: Cluster{NamespaceLabels: map[string]map[string]string{"auth": nil}},
-			want: want("unprotected …calls a Service")},
-		{name: "forwardAuth to an unknown namespace", manifests: forwardAuth("http://authelia.auth:9091/"), want: want("warning …status 503", "forwardauth.address")},
-		{name: "forwardAuth to a host", manifests: forwardAuth("https://auth.example.org/"), want: want("forwardauth.address")},
 		{name: "APISIX", manifests: annotated(ingress, "k8s.apisix.apache.org/allowlist-source-range: 10.0.0.0/8") + webService + pods, want: want("sourcerange=10.0.0.0/8")},
 		{name: "no HTTP", manifests: annotated(ingress, "kubernetes.io/ingress.allow-http: 'false'") + webService + pods, want: want("tls=true")},
 		{name: "plugin of an HTTPRoute", manifests: annotated(httpRoute, "konghq.com/plugins: key-auth"), want: want("unprotected …left out", "!traefik")},
@@ -292,5 +290,36 @@ func TestLessCommonRouteSettings(t *testing.T) {
 		{name: "weights", manifests: obj(HTTPRoute, "r", "spec: {rules: [{backendRefs: [{name: old, port: 80}, {name: web, port: 80, weight: 9}]}]}") + backend,
 			want: want("warning …backendRefs[0]: has no effect", `service { name = "web"`)},
 		{name: "host network", manifests: strings.Replace(ingress("", ""), "spec: { containers", "spec: {hostNetwork: true, containers", 1), want: want("warning …only routes", `address = "${attr.unique.network.ip-address}"`)},
+	})
+}
+
+func TestAnnotationsFollowTheirControllers(t *testing.T) {
+	ingress := func(path string, annotations ...string) string {
+		return annotated(ingressTo("i", "a.test", "ImplementationSpecific", path), strings.Join(annotations, ", ")) + webService + web("", "")
+	}
+	const rewrite, bodySize = nginxPrefix + "rewrite-target: ", nginxPrefix + "proxy-body-size: "
+	play(t, []scenario{
+		{name: "query in a rewrite", manifests: ingress("/u/(.*)", rewrite+"'/index.php?u=$1'"), cluster: upgraded, want: want(`query=u=$${1}"`, `replacement=/index.php"`)},
+		{name: "a rewrite drops the query", manifests: ingress("/u", rewrite+"'/?'"), cluster: upgraded, want: want(`query=?"`)},
+		{name: "query in a rewrite on 0.4.0", cluster: released, manifests: ingress("/u", rewrite+"'/?u'"), want: want("warning …rewrite-target: this needs a later version", "!query=")},
+		{name: "a rewrite to a URL redirects", manifests: ingress("/u/(.*)", rewrite+"'https://$host/v/$1'"), cluster: upgraded,
+			want: want(`replacepathregex.replacement=/v/$${1}"…redirectregex.replacement=https://$${2}$${4}"…statuscode=302`)},
+		{name: "variable in a rewrite", manifests: ingress("/u", rewrite+"/$uri"), want: want("warning …the variable $uri")},
+		{name: "body size", manifests: ingress("/", bodySize+"8M"), cluster: upgraded, want: want("maxrequestbodybytes=8388608", "streamrequest=true")},
+		{name: "no body size", manifests: ingress("/", bodySize+"'0'"), want: want("!buffering")},
+		{name: "invalid body size", manifests: ingress("/", bodySize+"8Mi"), cluster: upgraded, want: want("warning …proxy-body-size: has no effect", "!buffering")},
+		{name: "body size on 0.4.0", cluster: released, manifests: ingress("/", bodySize+"8m"), want: want("warning …proxy-body-size: this needs a later version", "!buffering")},
+		{name: "Traefik has no body size", manifests: withSpec(ingress("/", bodySize+"8m"), "ingressClassName: traefik"), cluster: upgraded, want: want("!buffering")},
+		{name: "a body size is not a protection", manifests: ingress("/", bodySize+"8m", nginxPrefix+"server-alias: b.test"), cluster: upgraded, want: want("warning …server-alias")},
+		{name: "AUTO_HTTP with TLS", manifests: withSpec(ingress("/", nginxPrefix+"backend-protocol: AUTO_HTTP"), "tls: [{}]"), want: want("scheme=https")},
+		{name: "AUTO_HTTP without TLS", manifests: ingress("/", nginxPrefix+"backend-protocol: AUTO_HTTP"), want: want("!scheme=")},
+		{name: "session cookie", manifests: ingress("/", nginxPrefix+"affinity: cookie", nginxPrefix+"session-cookie-name: route", nginxPrefix+"session-cookie-expires: '1'", nginxPrefix+"session-cookie-max-age: '2'"),
+			want: want("cookie.httponly=true", "cookie.name=route", "cookie.maxage=2")},
+		{name: "satisfy any", manifests: ingress("/", nginxPrefix+"satisfy: any", nginxPrefix+"allowlist-source-range: 10.0.0.0/8"), want: want("warning …must pass all", "sourcerange=10.0.0.0/8")},
+		{name: "Traefik's router", manifests: ingress("/", traefikPrefix+"router.priority: '-1'", traefikPrefix+"router.tls.domains.0.main: a.test", traefikPrefix+"router.rulesyntax: v2"),
+			want: want("priority=-1", "tls=true")},
+		{name: "qualified name in an IngressRoute", manifests: strings.Replace(traefikRoute("compress: {}"), "[{name: m}]", "[{name: default-m@kubernetescrd}]", 1), want: want("compress=true")},
+		{name: "an HTTPRoute rewrites the host", want: want("customrequestheaders.Host=b.test"), manifests: webService + web("", "") +
+			obj(HTTPRoute, "r", "spec: {rules: [{backendRefs: [{name: web, port: 80}], filters: [{type: URLRewrite, urlRewrite: {hostname: b.test}}]}]}")},
 	})
 }

@@ -6,12 +6,14 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/text/hclblock"
 	"github.com/cluster/cluster/internal/text/lazy"
 )
@@ -39,6 +41,12 @@ type route struct {
 	redirectOnly bool
 
 	middlewares []middleware
+	items       map[string]project.Item // that its middlewares need in the job's variable
+	tooNew      *field                  // see needNewIngress
+	redirects   bool                    // its last middleware responds to all requests, so it needs no backend
+	// variant marks a route that an object has besides those of its rules. It is numbered separately, so that
+	// the other routers keep the names that they have in the jobs of earlier versions.
+	variant string
 	// blocked means that the route lacks a protection or a backend, so its requests must be denied.
 	blocked bool
 	invalid bool // it has no usable rule
@@ -63,11 +71,24 @@ type middleware map[string]string
 func (r *route) lacksProtection(f field, format string, args ...any) {
 	f.ignore()
 	consequence := "the route is left out"
-	if r.blocked = !f.object.Accepted; !r.blocked {
+	if r.blocked = r.blocked || !f.object.Accepted; f.object.Accepted {
 		consequence = "the route is served without it"
 	}
-	cause, advice, _ := strings.Cut(fmt.Sprintf(format, args...), ": ")
+	cause, advice := cutAdvice(format, args...)
 	f.report(Unprotected, "%s, so %s: %s", cause, consequence, advice)
+}
+
+func cutAdvice(format string, args ...any) (cause, advice string) {
+	cause, advice, _ = strings.Cut(fmt.Sprintf(format, args...), ": ")
+	return cause, advice
+}
+
+// canUse reports whether all ingress nodes know a setting that a route works without, and warns otherwise.
+func (t *translator) canUse(f field) bool {
+	if t.Cluster.hasOlderNodes() {
+		f.warn("this needs a later version than 0.4.0 on all agents: upgrade them, and apply it again")
+	}
+	return !t.Cluster.hasOlderNodes()
 }
 
 var hostShape = lazy.Regexp(`^(\*\.)?[a-zA-Z0-9]([-a-zA-Z0-9.]*[a-zA-Z0-9])?$`)
@@ -114,11 +135,16 @@ func traefikPriority(p int) int {
 	return exactHostPriority + priorityPerByte*min(p, 20_000_000)
 }
 
+func hostRule(host string) string { return "Host(`" + host + "`)" }
+
+// readPriority returns a priority of Traefik, which can be negative, or 0.
+func readPriority(f field) int { return traefikPriority(f.intIn(0, math.MinInt32, math.MaxInt32)) }
+
 // match sets the rule, and gives it the precedence that it has in Kubernetes: by host, and then by the
 // length of the path as written. more are further matchers.
 func (r *route) match(f field, host, path string, typ pathType, more ...string) {
 	rule, ok := matcher("PathPrefix", path)
-	length, tieBreak := len(path), len(more)
+	length, tieBreak := len(path), rankOfMatchers(more, host)
 	switch prefix := strings.TrimRight(path, "/"); {
 	case typ == regexpPath || typ == regexpSearch || typ == regexpPrefix && path != "/":
 		pattern := map[pathType]string{regexpPath: "^(?:" + path + ")$", regexpPrefix: "(?i)^" + path, regexpSearch: path}[typ]
@@ -156,8 +182,20 @@ func (r *route) match(f field, host, path string, typ pathType, more ...string) 
 		r.priority = 2 // only a default backend is lower
 	}
 	if r.priority += tieBreak; host != "" {
-		r.rule = "Host(`" + host + "`) && " + r.rule
+		r.rule = hostRule(host) + " && " + r.rule
 	}
+}
+
+// rankOfMatchers orders the matches of HTTPRoutes for one path: by having a method, then by the number of
+// headers, and then by that of query parameters. Without a host, priorities have room only for their number.
+func rankOfMatchers(matchers []string, host string) int {
+	count := func(name string) int {
+		return min(6, len(lists.Filter(matchers, func(m string) bool { return strings.HasPrefix(m, name) })))
+	}
+	if host == "" {
+		return len(matchers)
+	}
+	return 49*count("Method") + 7*count("Header") + count("Query")
 }
 
 // maxRoutes limits those of an object.
@@ -215,6 +253,9 @@ func (r *route) readBackend(f field, service *Object) {
 	}
 	maps.Copy(balancer, r.balancer)
 	r.balancer = balancer
+	if r.scheme == clientScheme {
+		r.scheme = map[bool]string{true: "https"}[r.tls]
+	}
 	r.scheme = cmp.Or(r.scheme, map[string]string{"https": "https", "kubernetes.io/h2c": "h2c", "grpc": "h2c"}[r.port.appProtocol])
 	switch {
 	case r.scheme != "" || r.port.port != 443 && !strings.HasPrefix(r.port.name, "https"):
@@ -234,7 +275,8 @@ var wholeHostRule = lazy.Regexp("^(Host\\([^)]*\\)|PathPrefix\\(`/`\\)|[\\s&|()]
 // namespace may serve the rest, so its backend always denies them. Otherwise, the ingress does, or without
 // Cluster.KeepsRoutes the jobs of the broader routes.
 func (t *translator) register(r route, o *Object, s *service) {
-	if t.routeCounts[o.Ref]++; t.routeCounts[o.Ref] > maxRoutes {
+	counter := Ref{o.Kind, o.Name + r.variant}
+	if t.routeCounts[counter]++; t.routeCounts[counter] > maxRoutes {
 		t.root(o).ignore()
 		t.root(o).fail("its hosts and paths make more than %d routes: split it", maxRoutes)
 		return
@@ -244,8 +286,13 @@ func (t *translator) register(r route, o *Object, s *service) {
 		hosts = []string{"*"}
 	}
 	t.result.Endpoints[o.Ref] = lists.AppendUnique(t.result.Endpoints[o.Ref], hosts...)
-	r.name = fmt.Sprintf("%s-%s-%d", dnsLabel(o.Name, 40), shortHash(t.Namespace+"/"+o.Ref.String()), t.routeCounts[o.Ref])
-	r.object, r.uses, r.blocked = o, append(slices.Clone(r.uses), o.Ref), r.blocked || s == nil
+	r.name = fmt.Sprintf("%s-%s-%d", dnsLabel(o.Name, 40), shortHash(t.Namespace+"/"+counter.String()), t.routeCounts[counter])
+	r.object, r.uses, r.blocked = o, append(slices.Clone(r.uses), o.Ref), r.blocked || s == nil && !r.redirects
+	for _, ref := range r.uses {
+		if ref.Kind == Secret || ref.Kind == ConfigMap {
+			t.result.RouteUsers[ref] = lists.AppendUnique(t.result.RouteUsers[ref], o)
+		}
+	}
 	switch {
 	case r.invalid:
 	case s == nil || r.blocked && wholeHostRule().MatchString(r.rule):
@@ -267,6 +314,12 @@ func (b *jobBuilder) ingressRoutes() {
 			port := r.port.targetIn(b.workload)
 			if port == 0 {
 				continue
+			}
+			if !r.blocked {
+				maps.Copy(b.job.Items, r.items)
+				if r.tooNew != nil && !r.object.Applied { // of a stored object, only a job's problems are reported
+					r.reportTooNew()
+				}
 			}
 			byPort[port], b.job.Hosts = append(byPort[port], r), lists.AppendUnique(b.job.Hosts, r.hosts...)
 			for _, other := range b.unserved {

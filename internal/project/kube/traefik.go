@@ -4,7 +4,7 @@ package kube
 
 import (
 	"cmp"
-	"net/netip"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -39,8 +39,8 @@ func (t *translator) readIngressRoute(root field) {
 		f.ignore("kind", "syntax", "observability")
 		r := base
 		r.setRule(f.get("match").required())
-		r.priority = traefikPriority(cmp.Or(f.get("priority").int(0), len(r.rule)))
-		r.explicitPriority = f.get("priority").int(0) != 0
+		priority := readPriority(f.get("priority"))
+		r.priority, r.explicitPriority = cmp.Or(priority, traefikPriority(len(r.rule))), priority != 0
 		for _, m := range f.get("middlewares").list() {
 			t.addMiddlewareRef(&r, m, 0)
 		}
@@ -98,6 +98,9 @@ const maxMiddlewares = 16
 
 // addMiddleware adds the named Middleware to a route. Problems are reported at f, in the route's object.
 func (t *translator) addMiddleware(r *route, f field, name string, depth int) {
+	if qualified, found := strings.CutSuffix(name, "@kubernetescrd"); found {
+		name = strings.TrimPrefix(qualified, t.Namespace+"-")
+	}
 	ref := Ref{Middleware, name}
 	r.uses = append(slices.Clone(r.uses), ref)
 	o := t.objects[ref]
@@ -119,41 +122,31 @@ func (t *translator) addMiddleware(r *route, f field, name string, depth int) {
 					t.addMiddleware(r, f, inner.Str("name"), depth+1)
 				}
 			}
-		case "basicauth", "digestauth":
-			r.lacksProtection(f, "%s has its users in a Secret, which cannot be put into a job: use forwardAuth, or the application's own login", ref)
+		case "basicauth":
+			m := middleware{}
+			flatten(spec, kind, m)
+			maps.DeleteFunc(m, func(option, _ string) bool { return !slices.Contains(basicAuthOptions, option) })
+			if secret := spec.node.Str("secret"); secret != "" {
+				t.addBasicAuth(r, f, m, secret, traefikUsers)
+			} else {
+				r.deny(f, "%s names no Secret with users: set basicAuth.secret", ref)
+			}
+		case "digestauth":
+			r.lacksProtection(f, "%s uses digestAuth, which is not supported: use basicAuth", ref)
 		case "plugin":
 			r.lacksProtection(f, "%s is a plugin, which is not supported: use forwardAuth or ipAllowList", ref)
-		case "forwardauth":
-			const advice = "use the host name of a route to that Service"
-			host := hostOf(spec.node.Str("address"))
-			if t.isPodNetworkHost(host) {
-				r.lacksProtection(f, "%s calls a Service, which the ingress cannot resolve: "+advice, ref)
-				continue
-			}
-			if _, err := netip.ParseAddr(host); err != nil && strings.Count(host, ".") == 1 {
-				f.warn("if %.100s in %s is SERVICE.NAMESPACE, the ingress cannot resolve it, and requests get status 503: "+advice, host, ref)
-			}
-			fallthrough
 		default:
 			m := middleware{}
 			flatten(spec, kind, m)
+			if u, err := url.Parse(m["forwardauth.address"]); err == nil && t.isAuthService(r, f, *u) {
+				t.needNewIngress(r, f)
+				m["forwardauth.aliasaddress"], m["forwardauth.network"] = m["forwardauth.address"], network
+				delete(m, "forwardauth.address")
+			}
 			r.middlewares = append(slices.Clone(r.middlewares), m)
 		}
 	}
 }
 
-func hostOf(address string) string {
-	u, err := url.Parse(address)
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSuffix(u.Hostname(), ".")
-}
-
-// isPodNetworkHost reports whether only pods can resolve a host name.
-func (t *translator) isPodNetworkHost(host string) bool {
-	_, parent, _ := strings.Cut(host, ".")
-	_, isNamespace := t.Cluster.NamespaceLabels[parent]
-	return !strings.ContainsAny(host, ".:") && host != "localhost" && host != "" || isNamespace || parent == t.Namespace ||
-		strings.HasSuffix(host, ".svc") || strings.HasSuffix(host, "."+clusterDomain)
-}
+// basicAuthOptions are those that a Middleware passes on to the ingress.
+var basicAuthOptions = []string{"basicauth.realm", "basicauth.removeheader", "basicauth.headerfield"}

@@ -66,6 +66,8 @@ type Result struct {
 	Accepted map[Ref]bool // the objects that need their State.Accepted
 	// Users has, for each object, the IDs of the jobs that it has an effect on.
 	Users map[Ref][]string
+	// RouteUsers has, for each Secret and ConfigMap, the objects whose routes need it.
+	RouteUsers map[Ref][]*Object
 	// Endpoints has the ports of each Service, such as 80:30080/TCP, and the hosts of each route.
 	Endpoints map[Ref][]string
 
@@ -93,9 +95,9 @@ type translator struct {
 	data        map[Ref]map[string]string // of ConfigMaps and Secrets, decoded
 	wantedKeys  map[Ref][]string          // see findWantedKeys
 	services    []*service
-	routes      map[string][]*route // by the name of their Service
-	redirected  map[string]bool     // see noteRedirects
-	reserved    map[Ref]bool        // the claims and PersistentVolumes that are explicitly bound
+	routes      map[string][]*route      // by the name of their Service
+	redirected  map[string]httpsRedirect // see noteRedirects
+	reserved    map[Ref]bool             // the claims and PersistentVolumes that are explicitly bound
 	routeCounts map[Ref]int
 	unserved    []*route       // see register
 	regexpHosts map[string]Ref // see noteRegexpHosts
@@ -107,9 +109,9 @@ type translator struct {
 
 func (s *Source) newTranslator(record project.Record) *translator {
 	t := &translator{Source: s, record: record, objects: map[Ref]*Object{}, data: map[Ref]map[string]string{},
-		routes: map[string][]*route{}, routeCounts: map[Ref]int{}, redirected: map[string]bool{}, reserved: map[Ref]bool{}, claims: map[string]*claim{}, autoscalers: map[Ref]*autoscaler{},
+		routes: map[string][]*route{}, routeCounts: map[Ref]int{}, redirected: map[string]httpsRedirect{}, reserved: map[Ref]bool{}, claims: map[string]*claim{}, autoscalers: map[Ref]*autoscaler{},
 		reader: newReader(),
-		result: &Result{bundle: &project.Bundle{Volumes: map[string]*project.Volume{}, Record: record.Clone()}, Users: map[Ref][]string{}, Endpoints: map[Ref][]string{}}}
+		result: &Result{bundle: &project.Bundle{Volumes: map[string]*project.Volume{}, Record: record.Clone()}, Users: map[Ref][]string{}, Endpoints: map[Ref][]string{}, RouteUsers: map[Ref][]*Object{}}}
 	for _, o := range s.Objects {
 		t.objects[o.Ref] = o
 	}

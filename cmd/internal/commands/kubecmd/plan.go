@@ -109,7 +109,7 @@ func jobRow(j project.JobStep, stage kubedeploy.Stage) []string {
 	case j.Action == project.ActionNone && !j.StoreSecrets:
 		return nil
 	case j.Action == project.ActionNone:
-		j.Action, note = project.ActionUpdate, "mounted files change in the running pods"
+		j.Action, note = project.ActionUpdate, "mounted files or a route's users change without a restart"
 	case stage == kubedeploy.PreHooks:
 		note = "hook, before the workloads"
 	case stage == kubedeploy.PostHooks:

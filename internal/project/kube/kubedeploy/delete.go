@@ -110,10 +110,14 @@ func (d *Deployer) removeObjects(n *Namespace, stored, deleted []*kube.Object) {
 			followed = append(followed, c)
 		}
 	}
+	followed = append(followed, closedRoutes(n.source, stored, deleted)...)
 	d.report(n.Name, slices.DeleteFunc(n.change(stored, remaining, changes, followed), func(p kube.Problem) bool { return p.JobID != "" }), true, true)
 	users := n.source.Run(project.Record{}).Users
+	isUpdated := func(id string) bool {
+		return slices.ContainsFunc(n.Batches, func(b *Batch) bool { return slices.Contains(b.jobIDs(), id) })
+	}
 	for _, c := range changes {
-		if ids := users[c.Old.Ref]; len(ids) > 0 && c.Old.Kind != kube.ServiceAccount {
+		if ids := slices.DeleteFunc(users[c.Old.Ref], isUpdated); len(ids) > 0 && c.Old.Kind != kube.ServiceAccount {
 			d.warn(n.Name, "%s is still used by %s, whose pods keep what they have: supply it again before their next change", c.Old.Ref, strings.Join(ids, ", "))
 		}
 	}

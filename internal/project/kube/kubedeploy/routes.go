@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/server/api"
 )
@@ -39,6 +40,19 @@ func DeclaredRoutes(namespace string, objects []*kube.Object) (all []api.Declare
 			Tags: r.Tags, DerivedPriority: !r.ExplicitPriority})
 	}
 	return all
+}
+
+// closedRoutes returns a deletion for each route whose authentication needs a deleted Secret or ConfigMap.
+// Its jobs must follow that, or the old passwords would stay valid.
+func closedRoutes(source kube.Source, stored, deleted []*kube.Object) (changes []kube.Change) {
+	source.Objects = stored
+	users := source.Run(project.Record{}).RouteUsers
+	for _, o := range deleted {
+		for _, route := range users[o.Ref] {
+			changes = append(changes, kube.Change{Action: kube.Deleted, Old: route})
+		}
+	}
+	return changes
 }
 
 // checkHosts finds the routes whose host and path belong to another project. The servers would refuse to
