@@ -475,13 +475,7 @@ func changeJob(v *pageRequest) error {
 	case "start":
 		done, err = "started", v.startJob(ctx, key, q)
 	case "revert":
-		done = "reverted"
-		var to, newest uint64
-		if to, err = v.formNumber("version"); err == nil {
-			if newest, err = v.formNumber("newest"); err == nil {
-				_, err = v.RevertJob(ctx, api.JobRevertRequest{JobID: key.ID, JobVersion: to, EnforcePriorVersion: &newest}, q)
-			}
-		}
+		return v.revertJob(ctx, key, q)
 	case "promote", "fail":
 		var id cluster.ID
 		if id, err = cluster.ParseID(v.PostFormValue("deployment")); err != nil {
@@ -509,6 +503,25 @@ func (pr *pageRequest) formNumber(name string) (uint64, error) {
 		return 0, cluster.Errorf(cluster.CodeInvalid, "%q is not a valid number. Enter a whole number such as 3.", pr.PostFormValue(name))
 	}
 	return n, nil
+}
+
+// revertJob shows the warnings of a revert, such as what a Kubernetes workload does not get back.
+func (pr *pageRequest) revertJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
+	to, invalidVersion := pr.formNumber("version")
+	newest, invalidNewest := pr.formNumber("newest")
+	if err := cmp.Or(invalidVersion, invalidNewest); err != nil {
+		return err
+	}
+	response, err := pr.RevertJob(ctx, api.JobRevertRequest{JobID: key.ID, JobVersion: to, EnforcePriorVersion: &newest}, q)
+	if err != nil {
+		return err
+	}
+	next := jobURL(key.Namespace, key.ID)
+	if response.Warnings == "" {
+		return pr.redirect(next + "?done=reverted")
+	}
+	return pr.renderResult("jobs", resultPage{Title: key.ID, Text: "The revert has warnings.", Warnings: strings.Split(response.Warnings, "\n"),
+		Next: pageLink{"Back to the job", next}})
 }
 
 func (pr *pageRequest) scaleJob(ctx context.Context, key cluster.JobKey, q api.Query) error {

@@ -154,6 +154,13 @@ func TestImpossibleRevertIsNotOffered(t *testing.T) {
 	w.expect(w.get("/ui/jobs/x@default"), http.StatusOK, "image is gone", "Revert to version 2", "!Revert to version 1")
 }
 
+func TestRevertShowsItsWarnings(t *testing.T) {
+	w := newTestUI(t)
+	w.populate()
+	w.responses["PUT /v1/job/x/revert"] = api.JobRegisterResponse{Warnings: "the job is unchanged"}
+	w.expect(w.post("/ui/jobs/x@default/revert", url.Values{"version": {"1"}, "newest": {"2"}}, "Sec-Fetch-Site", "same-origin"), http.StatusOK, "he job is unchanged")
+}
+
 func TestRefusedRollbackOffersTheStoredSource(t *testing.T) {
 	w, _ := newProjectUI(t)
 	w.respond(api.ProjectRollback, cluster.Errorf(cluster.CodeRejected, "its secret values are gone"))

@@ -206,6 +206,43 @@ func TestRollbackRestoresConfigMapsThatArePartOfTheJob(t *testing.T) {
 	p.expectLasting("release-1", "env-3")
 }
 
+func TestUndoRestoresAnImageDigest(t *testing.T) {
+	p := newKubeProject(t)
+	for _, digit := range []string{"1", "2"} { // as the tag's lookup would
+		p.putItems("compose/"+cluster.VariablePath("kube.shop"), "record", `{"Images": {"app": {"Reference": "app@sha256:`+strings.Repeat(digit, 64)+`"}}}`)
+		p.deploy(kubeDeployment("web", 1, 1, ""))
+	}
+	p.undo()
+	p.expectLasting("app@sha256:111")
+}
+
+func TestWorkloadOfVersion040IsRolledBack(t *testing.T) {
+	p := newKubeProject(t)
+	p.deploy(kubeDeployment("web", 1, 1, ""))
+	v, _, err := p.deployer.Client.Variable(t.Context(), "kube/deployment/web", api.Query{})
+	p.must(err)
+	p.putItems(v.Path, "format", "1", "object", v.Items["object"], "state", `{"Project": "shop", "JobID": "web", "Origin": "/moved"}`) // it has no index of its content
+	p.deploy(kubeDeployment("web", 2, 1, ""))
+	p.expect("", "PUT /v1/job/web/revert", `{"JobVersion": 0}`, 200, `"Warnings":""`)
+	p.expectLasting("release-1")
+}
+
+func TestTokenThatMayOnlyReadObjectsRollsBackTheJob(t *testing.T) {
+	p := newKubeProject(t)
+	p.requireAuth(map[string]string{"limited": `namespace "default" {
+policy = "write"
+variables {
+path "kube/*" { capabilities = ["read"] }
+path "compose/*" { capabilities = ["read", "write", "destroy"] }
+path "nomad/jobs/*" { capabilities = ["read", "write"] }
+}
+}`})
+	p.deploy(shopRelease(1)...)
+	p.deploy(shopRelease(2)...)
+	p.expect("limited", "PUT /v1/project/shop/rollback", "", 200, "undoes the rollback")
+	p.expectWeb("release-1", "token-2", "!10.1.0.0/16")
+}
+
 func TestStoppedWorkloadStaysStoppedInAProjectRollback(t *testing.T) {
 	p := newKubeProject(t)
 	p.deploy(shopRelease(1)...)

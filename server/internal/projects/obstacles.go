@@ -10,6 +10,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
@@ -88,10 +90,15 @@ func (in *jobInputs) revertObstacle(version, job *cluster.Job, copied bool) stri
 	return ""
 }
 
-// WorkloadProject returns the project that has deployed a job from a Kubernetes workload. ok is false for
-// other jobs, including those from converted files.
+// WorkloadProject returns the project of a job whose Kubernetes workload is stored. ok is false for other jobs,
+// including those from converted files.
 func WorkloadProject(sn *state.Snapshot, open vars.Open, job *cluster.Job) (name string, ok bool) {
-	return keyOf(job).Name, job.Meta[cluster.MetaKubeObject] != "" && readInputs(sn, open, job) != nil
+	ref, known := kube.ParseRef(job.Meta[cluster.MetaKubeObject])
+	if !known || !isMember(job) {
+		return "", false
+	}
+	stored, err := vars.Get(sn, open, job.Namespace, kubedeploy.ObjectPath(ref))
+	return keyOf(job).Name, stored != nil || err != nil // the rollback reports the error
 }
 
 // Revisions returns a project's revisions, newest first, each with its Obstacle.

@@ -237,6 +237,7 @@ func (s *session) rollBack(r kubedeploy.RollbackRequest, workloads []*kubedeploy
 		}
 	}
 	if s.Bool("dry-run") {
+		s.Out.Line("This is a dry run, so nothing was changed")
 		return nil
 	}
 	s.plan = &kubedeploy.Plan{Namespaces: []*kubedeploy.Namespace{plan.Namespace}}

@@ -48,7 +48,7 @@ func (h *revisions) refOf(r revision) kube.Ref { return h.ref(fmt.Sprint(r.objec
 func (s *Store) revisions(ctx context.Context, project string) (*revisions, error) {
 	h := &revisions{store: NewStore(s.client, s.namespace), project: project}
 	h.store.writer = s.writer
-	list, _, err := s.client.Variables(ctx, api.Query{Namespace: s.namespace, Prefix: objectPath(h.ref(""))})
+	list, _, err := s.client.Variables(ctx, api.Query{Namespace: s.namespace, Prefix: ObjectPath(h.ref(""))})
 	if err != nil {
 		return nil, fmt.Errorf("list the revisions of project %q: %w", project, err)
 	}
@@ -72,7 +72,7 @@ func (h *revisions) read(ctx context.Context, ref kube.Ref, index uint64) (*kube
 	if i < 0 {
 		return nil, nil
 	}
-	o, err := h.store.load(ctx, ref.Kind, objectPath(h.refOf(h.all[i])))
+	o, err := h.store.load(ctx, ref.Kind, ObjectPath(h.refOf(h.all[i])))
 	if err != nil {
 		return nil, fmt.Errorf("read an earlier version of %s: %w", ref, err)
 	}
@@ -99,7 +99,7 @@ func (h *revisions) remove(ctx context.Context, matches func(revision) bool) err
 		if err := h.store.deleteParts(ctx, ref, ""); err != nil {
 			return storeError(ref, err)
 		}
-		if err := h.store.writer.DeleteVariable(ctx, h.store.namespace, objectPath(ref), nil); err != nil {
+		if err := h.store.writer.DeleteVariable(ctx, h.store.namespace, ObjectPath(ref), nil); err != nil {
 			return storeError(ref, err)
 		}
 	}

@@ -74,7 +74,8 @@ func refHash(ref kube.Ref) string { return fmt.Sprintf("%x", sha256.Sum256([]byt
 // KindPrefix starts the paths of the variables with the objects of a kind.
 func KindPrefix(kind kube.Kind) string { return objectsPrefix + kind.Lower() + "/" }
 
-func objectPath(ref kube.Ref) string {
+// ObjectPath returns the path of an object's variable.
+func ObjectPath(ref kube.Ref) string {
 	const maxPath = 128
 	path := objectsPrefix + cluster.VariablePath(ref.String())
 	if len(path) > maxPath {
@@ -104,7 +105,7 @@ func (s *Store) checkUnchanged(ctx context.Context) error {
 		}
 	}
 	for ref, o := range s.read {
-		read[objectPath(ref)] = o.variable.ModifyIndex
+		read[ObjectPath(ref)] = o.variable.ModifyIndex
 	}
 	if !maps.Equal(current, read) {
 		return &deploy.StaleError{Changed: fmt.Sprintf("namespace %q", s.namespace)}
@@ -212,7 +213,7 @@ func (s *Store) Put(ctx context.Context, o *kube.Object) error {
 	if string(text) == old.json && o.HasRevisions() {
 		items[sinceItem] = strconv.FormatUint(s.since(o.Ref), 10)
 	}
-	written, err := s.writer.PutVariable(ctx, &cluster.Variable{Namespace: s.namespace, Path: objectPath(o.Ref), Items: items}, &old.variable.ModifyIndex)
+	written, err := s.writer.PutVariable(ctx, &cluster.Variable{Namespace: s.namespace, Path: ObjectPath(o.Ref), Items: items}, &old.variable.ModifyIndex)
 	if err != nil {
 		return storeError(o.Ref, err)
 	}
@@ -262,7 +263,7 @@ func (s *Store) has(ref kube.Ref) bool { return s.read[ref].variable != nil }
 // Delete removes an object that was read.
 func (s *Store) Delete(ctx context.Context, ref kube.Ref) error {
 	old := s.read[ref].variable
-	err := s.writer.DeleteVariable(ctx, s.namespace, objectPath(ref), &old.ModifyIndex)
+	err := s.writer.DeleteVariable(ctx, s.namespace, ObjectPath(ref), &old.ModifyIndex)
 	if delete(s.read, ref); err == nil && old.Items[partsItem] != "" {
 		err = s.deleteParts(ctx, ref, "")
 	}
