@@ -206,6 +206,19 @@ func TestRollbackRestoresConfigMapsThatArePartOfTheJob(t *testing.T) {
 	p.expectLasting("release-1", "env-3")
 }
 
+func TestRevertFindsAConfigMapUntilThatIsDeleted(t *testing.T) {
+	p := newKubeProject(t)
+	p.deploy(kubeDeployment("web", 1, 1, "envFrom: [{configMapRef: {name: env}}]"), kubeObject("v1", "ConfigMap", "env", "data: {A: env-1}"))
+	p.expectLasting("env-1") // this adds a job version
+	p.deploy(kubeObject("v1", "ConfigMap", "env", "data: {A: env-2}"))
+	p.expect("", "PUT /v1/job/web/revert", `{"JobVersion": 0}`, 200, `"Warnings":""`)
+	p.expectLasting("env-1")
+	p.run(p.deployer.PlanDelete(t.Context(), []kubedeploy.Selection{{Namespace: "default", Matches: func(o *kube.Object) bool { return o.Kind == kube.ConfigMap }}}, false))
+	if got := p.revisionPaths(); len(got) > 0 {
+		t.Errorf("the revisions %q are left of a deleted ConfigMap", got)
+	}
+}
+
 func TestUndoRestoresAnImageDigest(t *testing.T) {
 	p := newKubeProject(t)
 	for _, digit := range []string{"1", "2"} { // as the tag's lookup would
