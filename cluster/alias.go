@@ -36,4 +36,7 @@ type AliasPort struct {
 	// NodePorts are ports on which all client nodes accept connections for this port, and balance them
 	// over the alias's allocations that have the node port.
 	NodePorts []int `hcl:"node_ports"`
+	// Sticky sends all connections from one client address to the same allocation, while the alias has the
+	// same members.
+	Sticky bool `hcl:"sticky" json:",omitempty"`
 }

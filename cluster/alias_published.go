@@ -48,6 +48,7 @@ type PublishedPort struct {
 	Name      string   `json:"n,omitzero"` // lowercase
 	To        uint16   `json:"t"`
 	NodePorts []uint16 `json:"o,omitempty"`
+	Sticky    bool     `json:"s,omitzero"`
 	// Restricted is set if the group's network policy allows only the clients in From on the node ports.
 	// The node that accepts a connection checks this, because no other node sees the client's address.
 	Restricted bool            `json:"x,omitzero"`
@@ -88,7 +89,7 @@ func (g *TaskGroup) PublishedAliases(network string) (all []PublishedAlias) {
 }
 
 func (p AliasPort) publish(policy *GroupNetworkPolicy) PublishedPort {
-	published := PublishedPort{TransportPort: TransportPort{uint16(p.Port), p.Protocol == "udp"}, Name: lowerASCII(p.Name), To: uint16(cmp.Or(p.To, p.Port))}
+	published := PublishedPort{TransportPort: TransportPort{uint16(p.Port), p.Protocol == "udp"}, Name: lowerASCII(p.Name), To: uint16(cmp.Or(p.To, p.Port)), Sticky: p.Sticky}
 	for _, port := range p.NodePorts {
 		published.NodePorts = append(published.NodePorts, uint16(port))
 	}

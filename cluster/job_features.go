@@ -76,6 +76,8 @@ func (g *TaskGroup) level3Feature() string {
 		return "strategy in an update block"
 	case slices.ContainsFunc(g.Aliases, func(a Alias) bool { return a.Index != nil }):
 		return "index in an alias block"
+	case slices.ContainsFunc(g.Aliases, func(a Alias) bool { return slices.ContainsFunc(a.Ports, func(p AliasPort) bool { return p.Sticky }) }):
+		return "sticky in an alias block"
 	}
 	for i := range g.Tasks {
 		if g.Tasks[i].TerminationLog != "" {

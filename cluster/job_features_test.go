@@ -13,6 +13,7 @@ func TestGatedFeatureNamesEachNewSetting(t *testing.T) {
 		{task: `"RestartPolicy": {"MaxDelay": 60000000000},`, want: "max_delay in a restart block"},
 		{group: `"Pod": true,`, want: "pod"},
 		{group: `"Update": {"Strategy": "recreate"},`, want: "strategy in an update block"},
+		{group: `"Aliases": [{"Name": "web", "Ports": [{"Port": 80, "Sticky": true}]}],`, want: "sticky in an alias block"},
 		{group: `"Aliases": [{"Name": "first", "Index": 0}],`, want: "index in an alias block"},
 		{task: `"TerminationLog": "/why",`, want: "termination_log"},
 		{task: `"VolumeMounts": [{"Volume": "v", "Subpath": "a"}],`, want: "subpath"},

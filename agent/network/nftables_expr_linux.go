@@ -4,6 +4,7 @@ package network
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/google/nftables"
@@ -93,6 +94,13 @@ func loadNumber(register uint32) []expr.Any {
 // storeNextTurn stores the next position in the round-robin order of slots.
 func storeNextTurn() []expr.Any {
 	return append(exprList(&expr.Numgen{Register: reg1, Modulus: numSlots, Type: unix.NFT_NG_INCREMENTAL}), storeNumber()...)
+}
+
+// storeClientTurn stores a position that depends only on the source address.
+func storeClientTurn(v addrFamily) []expr.Any {
+	const seed = 1 // without one, the kernel would choose another each time that the rule is written
+	hash := &expr.Hash{SourceRegister: reg1, DestRegister: reg1, Length: v.length, Modulus: numSlots, Seed: seed, Type: expr.HashTypeJenkins}
+	return slices.Concat(v.source(reg1), exprList(hash), storeNumber())
 }
 
 func matchEqual(data ...byte) []expr.Any {

@@ -13,6 +13,7 @@ import (
 type NodePort struct {
 	cluster.TransportPort
 	Backends []NodePortBackend // of both address families; each serves the node's addresses of its own
+	Sticky   bool              // the client's address selects the backend
 }
 
 // NodePortBackend is an address behind a node port.
@@ -37,7 +38,7 @@ func NodePortSources(subnet cluster.Subnet) (all []netip.Addr) {
 }
 
 // mapNodePorts maps a port, protocol and turn to a backend's address and port. The node port table also
-// has setServed and setPaused, with ports and protocols.
+// has setServed, setSticky and setPaused, with ports and protocols.
 const mapNodePorts = "backends"
 
 // portKey encodes a port and its protocol for a concatenation.
@@ -60,6 +61,9 @@ func nodePortElements(ports []NodePort, salt string) map[elementKey]elementValue
 	all := map[elementKey]elementValue{}
 	for _, p := range ports {
 		all[elementKey{setServed, portKey(p.TransportPort)}] = elementValue{}
+		if p.Sticky {
+			all[elementKey{setSticky, portKey(p.TransportPort)}] = elementValue{}
+		}
 		for _, ipv6 := range []bool{false, true} {
 			for slot, to := range assignSlots(p.endpoints(ipv6), salt) {
 				if to.IsValid() {
@@ -83,6 +87,10 @@ func restrictedBackends(ports []NodePort, local []netip.Prefix) (all []NodePort)
 		}
 	}
 	return all
+}
+
+func anySticky(ports []NodePort) bool {
+	return slices.ContainsFunc(ports, func(p NodePort) bool { return p.Sticky })
 }
 
 func findNodePort(ports []NodePort, port cluster.TransportPort) *NodePort {

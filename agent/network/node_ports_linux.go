@@ -124,7 +124,8 @@ func (t *nodePortTable) apply(subnet cluster.Subnet) error {
 	want, restricted := nodePortElements(t.wanted, fmt.Sprint(local)), restrictedBackends(t.wanted, local)
 	withPaused := emptiedNodePorts(t.ports, t.wanted)
 	maps.Copy(withPaused, want)
-	if t.written == nil || t.subnet != subnet || !reflect.DeepEqual(restricted, restrictedBackends(t.ports, local)) || t.update(t.written, withPaused) != nil {
+	if t.written == nil || t.subnet != subnet || anySticky(t.wanted) != anySticky(t.ports) ||
+		!reflect.DeepEqual(restricted, restrictedBackends(t.ports, local)) || t.update(t.written, withPaused) != nil {
 		t.written = nil
 		t.mayExist.Store(true)
 		if err := t.write(withPaused, restricted, subnet); err != nil {
@@ -161,6 +162,7 @@ func (t *nodePortTable) write(want map[elementKey]elementValue, restricted []Nod
 	port, protocol := nftables.TypeInetService, nftables.TypeInetProto
 	err = t.addSet(conn, nftables.Set{Name: setPaused, KeyType: nftables.MustConcatSetType(port, protocol), Concatenation: true, HasTimeout: true, Timeout: noBackendGracePeriod})
 	err = errors.Join(err, t.addSet(conn, nftables.Set{Name: setServed, KeyType: nftables.MustConcatSetType(port, protocol), Concatenation: true}))
+	err = errors.Join(err, t.addSet(conn, nftables.Set{Name: setSticky, KeyType: nftables.MustConcatSetType(port, protocol), Concatenation: true}))
 	for _, v := range []addrFamily{v4, v6} {
 		err = errors.Join(err, t.addSet(conn, nftables.Set{Name: mapNodePorts + v.suffix, KeyType: nftables.MustConcatSetType(port, protocol, numberType),
 			DataType: nftables.MustConcatSetType(v.addrType, port), IsMap: true, Concatenation: true}))
@@ -194,6 +196,9 @@ func (t *nodePortTable) addBalancingRules(conn *nftables.Conn) {
 	}
 	key := slices.Concat(loadDstPort(reg1), loadL4Proto(regAfterIPv4))
 	for _, v := range []addrFamily{v4, v6} {
+		if anySticky(t.wanted) {
+			t.addEndpointRules(conn, choose, v, key, t.lookup(setSticky, addrFamily{}), storeClientTurn(v), key, loadNumber(regAfterIPv4+1), t.lookup(mapNodePorts, v))
+		}
 		t.addEndpointRules(conn, choose, v, key, t.lookup(setServed, addrFamily{}), storeNextTurn(), key, loadNumber(regAfterIPv4+1), t.lookup(mapNodePorts, v))
 	}
 	t.addRule(conn, hold, key, t.lookup(setPaused, addrFamily{}), verdictExpr(expr.VerdictDrop, ""))

@@ -11,7 +11,7 @@ import (
 
 // setNodePort leads port 30080 to the backends, for TCP and UDP.
 func (h *testHost) setNodePort(backends ...NodePortBackend) {
-	h.SetNodePorts([]NodePort{{cluster.TransportPort{Port: 30080}, backends}, {cluster.TransportPort{Port: 30080, UDP: true}, backends}})
+	h.SetNodePorts([]NodePort{{cluster.TransportPort{Port: 30080}, backends, false}, {cluster.TransportPort{Port: 30080, UDP: true}, backends, false}})
 }
 
 func TestNodePortLeadsToLocalAndRemoteBackends(t *testing.T) {
@@ -68,6 +68,56 @@ func TestNodePortLeadsToLocalAndRemoteBackends(t *testing.T) {
 	host.SetNodePorts(nil)
 	if rules := host.dumpRules(); strings.Contains(rules, "nodeports") {
 		t.Errorf("the table outlives the last node port:\n%s", rules)
+	}
+}
+
+func TestStickyPortsKeepEachClientOnOneBackend(t *testing.T) {
+	host := newTestHost(t)
+	host.run()
+	vip, port := netip.MustParseAddr("169.254.64.9"), cluster.TransportPort{Port: 30080}
+	var endpoints []netip.AddrPort
+	var backends []NodePortBackend
+	for _, name := range []string{"one", "two"} {
+		_, member := host.join()
+		host.serveName(member.Namespace, name, 80)
+		endpoints = append(endpoints, addrPort(member.Addresses[0], 80))
+		for _, address := range member.Addresses {
+			backends = append(backends, NodePortBackend{AddrPort: addrPort(address, 80)})
+		}
+	}
+	var callers []string
+	for range 12 {
+		_, caller := host.join()
+		callers = append(callers, caller.Namespace)
+	}
+	// reached returns the most backends that one client reaches, and the number that all reach.
+	reached := func(clients []string, address netip.Addr) (most, total int) {
+		all := map[string]bool{}
+		for _, client := range clients {
+			own := map[string]bool{}
+			for range 8 {
+				name, _, _ := strings.Cut(host.query(client, "tcp", address, port.Port), " ")
+				own[name], all[name] = true, true
+			}
+			most = max(most, len(own))
+		}
+		return most, len(all)
+	}
+	for _, sticky := range []bool{false, true, false, true} {
+		service, want := ServiceVIP{Address: vip, Mapped: map[cluster.TransportPort][]netip.AddrPort{port: endpoints}}, 2
+		if sticky {
+			service.Sticky, want = []cluster.TransportPort{port}, 1
+		}
+		host.SetServices([]ServiceVIP{service})
+		host.SetNodePorts([]NodePort{{port, backends, sticky}})
+		for _, address := range []netip.Addr{vip, node4, node6} {
+			if most, total := reached(callers, address); most != want || total != 2 {
+				t.Errorf("sticky %t, %s: a client reaches %d backends, and all reach %d; want %d and 2", sticky, address, most, total, want)
+			}
+		}
+		if most, _ := reached([]string{hostNamespace}, netip.MustParseAddr("127.0.0.1")); most != want {
+			t.Errorf("sticky %t: the host reaches %d backends on its loopback address, want %d", sticky, most, want)
+		}
 	}
 }
 

@@ -51,6 +51,9 @@ func (n *Networks) syncNodePortProxiesLocked() {
 		if len(backends) == 0 {
 			backends = port.endpoints(true)
 		}
+		if port.Sticky { // the only client is this host
+			backends = backends[:min(len(backends), 1)]
+		}
 		for _, address := range proxiedLoopbacks {
 			at := proxySocket{netip.AddrPortFrom(address, port.Port), port.Protocol()}
 			if t.proxies[at] == nil {

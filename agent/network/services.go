@@ -33,6 +33,8 @@ type ServiceVIP struct {
 	// Mapped holds the backends of single ports of one protocol, as for an alias block. It needs nftables
 	// and IPv4, and takes precedence over AllPorts. Ports is then empty.
 	Mapped map[cluster.TransportPort][]netip.AddrPort
+	// Sticky lists those of Mapped on which the client's address selects the slot.
+	Sticky []cluster.TransportPort
 
 	slots       *[numSlots]netip.AddrPort // the backend of each slot; nil until written to the kernel
 	slotsByPort map[uint16]*[numSlots]netip.AddrPort
@@ -179,6 +181,9 @@ const (
 	mapMapped   = "mapped"   // virtual IP, port, protocol and turn → backend address and port
 	mapMembers  = "members"  // virtual IP and turn → backend address
 	setStarting = "starting" // new allocations; their traffic without a backend is dropped for a while
+
+	// setSticky has rules only once a port is sticky, because they need the kernel module nft_hash.
+	setSticky = "sticky" // virtual IP, port and protocol
 )
 
 // addElements adds the service's map elements to all, except those that other has too. The slots
@@ -189,6 +194,11 @@ func (v *ServiceVIP) addElements(all map[elementKey]elementValue, other *Service
 			if to.IsValid() && !(other.AllPorts && other.slots[slot] == to) {
 				all[elementKey{familySet(mapMembers, v.Address), addrBytes(v.Address) + turnBytes(slot)}] = elementValue{value: addrBytes(to.Addr())}
 			}
+		}
+	}
+	for _, port := range v.Sticky {
+		if !slices.Contains(other.Sticky, port) {
+			all[elementKey{familySet(setSticky, v.Address), addrBytes(v.Address) + portKey(port)}] = elementValue{}
 		}
 	}
 	for port, slots := range v.mappedSlots {
@@ -267,7 +277,7 @@ func emptiedServices(changes [][2]ServiceVIP) (all []netip.Addr) {
 
 func equalVirtual(a, b ServiceVIP) bool {
 	return a.Name == b.Name && a.AllPorts == b.AllPorts && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Endpoints, b.Endpoints) &&
-		maps.EqualFunc(a.ByPort, b.ByPort, slices.Equal) && maps.EqualFunc(a.Mapped, b.Mapped, slices.Equal)
+		maps.EqualFunc(a.ByPort, b.ByPort, slices.Equal) && maps.EqualFunc(a.Mapped, b.Mapped, slices.Equal) && slices.Equal(a.Sticky, b.Sticky)
 }
 
 // diffServices returns the old and new state of each changed service. Addresses in want must be

@@ -23,6 +23,7 @@ type serviceTable struct {
 	salt       string                    // specific to this node, and constant
 	written    map[netip.Addr]ServiceVIP // current kernel contents; nil if unknown
 	allPorts   bool                      // the table has the rules for ServiceVIP.AllPorts and Mapped
+	sticky     bool                      // it has those for ServiceVIP.Sticky
 }
 
 // SetServices replaces the set of services that this node's allocations reach by virtual IP. It applies
@@ -56,6 +57,9 @@ func (n *Networks) syncServicesLocked() error {
 	}
 	if !s.allPorts && slices.ContainsFunc(n.wantedServices, func(v ServiceVIP) bool { return v.AllPorts || v.Mapped != nil }) {
 		s.allPorts, s.written = true, nil
+	}
+	if !s.sticky && slices.ContainsFunc(n.wantedServices, func(v ServiceVIP) bool { return len(v.Sticky) > 0 }) {
+		s.sticky, s.written = true, nil
 	}
 	changed := diffServices(s.written, n.wantedServices)
 	for _, c := range changed {
@@ -120,6 +124,12 @@ func (s *serviceTable) write(all [][2]ServiceVIP) error {
 			}
 		}
 	}
+	if s.sticky {
+		key := nftables.MustConcatSetType(v4.addrType, nftables.TypeInetService, nftables.TypeInetProto)
+		if err := s.addSet(conn, nftables.Set{Name: setSticky + v4.suffix, KeyType: key, Concatenation: true}); err != nil {
+			return err
+		}
+	}
 	s.addRules(conn)
 	return s.commit(conn, want)
 }
@@ -171,6 +181,10 @@ func (s *serviceTable) addRules(conn *nftables.Conn) {
 	for _, v := range []addrFamily{v4, v6} {
 		s.addEndpointRules(conn, choose, v, toVIP(v), loadDstPort(v.portReg), loadNumber(v.thirdReg), s.lookup(mapBackends, v))
 	}
+	if s.sticky {
+		key := slices.Concat(v4.destination(reg1), loadDstPort(v4.portReg), loadL4Proto(v4.thirdReg))
+		s.addEndpointRules(conn, choose, v4, key, s.lookup(setSticky, v4), storeClientTurn(v4), key, loadNumber(v4.thirdReg+1), s.lookup(mapMapped, v4))
+	}
 	if s.allPorts {
 		s.addEndpointRules(conn, choose, v4, toVIP(v4), loadDstPort(v4.portReg), loadL4Proto(v4.thirdReg), loadNumber(v4.thirdReg+1), s.lookup(mapMapped, v4))
 		member := exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v4.protocol), RegAddrMin: reg1})
@@ -187,6 +201,6 @@ func (s *serviceTable) addRules(conn *nftables.Conn) {
 
 // clear removes the table along with the last network, even if a previous agent wrote it.
 func (s *serviceTable) clear() error {
-	s.written, s.allPorts = nil, false
+	s.written, s.allPorts, s.sticky = nil, false, false
 	return s.remove()
 }

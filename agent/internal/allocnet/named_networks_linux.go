@@ -102,7 +102,7 @@ func aliasVIPs(table *netaliases.Table, addresses map[cluster.ServiceName]netip.
 		name := aliasServiceName(a)
 		comment := name.Namespace + "/" + name.Service
 		forwarding := table.Forwarding(a)
-		v := network.ServiceVIP{Address: addresses[name], Name: comment[:min(len(comment), maxComment)], AllPorts: forwarding.AllPorts, Mapped: forwarding.Ports}
+		v := network.ServiceVIP{Address: addresses[name], Name: comment[:min(len(comment), maxComment)], AllPorts: forwarding.AllPorts, Mapped: forwarding.Ports, Sticky: forwarding.Sticky}
 		for _, backend := range forwarding.Backends {
 			v.Endpoints = append(v.Endpoints, netip.AddrPortFrom(backend, 0))
 		}

@@ -98,6 +98,7 @@ func describeNodePort(port cluster.TransportPort, owner netaliases.NodePortOwner
 func kernelNodePort(p netaliases.NodePort) network.NodePort {
 	port := network.NodePort{TransportPort: p.TransportPort}
 	for _, b := range p.Backends {
+		port.Sticky = port.Sticky || b.Port.Sticky
 		for _, address := range b.Addresses {
 			port.Backends = append(port.Backends, network.NodePortBackend{AddrPort: netip.AddrPortFrom(address, b.Port.To), Restricted: b.Port.Restricted, From: b.Port.From})
 		}

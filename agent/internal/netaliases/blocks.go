@@ -113,6 +113,7 @@ func Backends(catalog *cluster.Catalog, name cluster.NetworkAlias, port uint16, 
 // Forwarding describes where the virtual IP of an alias leads. All addresses are sorted.
 type Forwarding struct {
 	Ports    map[cluster.TransportPort][]netip.AddrPort // nil unless an alias block has ports
+	Sticky   []cluster.TransportPort                    // those of Ports that keep a client on one backend
 	AllPorts bool                                       // the other ports lead to Backends, unchanged
 	Backends []netip.Addr
 }
@@ -133,7 +134,9 @@ func (t *Table) Forwarding(name cluster.NetworkAlias) Forwarding {
 		for _, m := range best(a.members, func(m aliasMember) bool { return m.target(p.TransportPort) != 0 }) {
 			backends = append(backends, netip.AddrPortFrom(m.Addresses[0], m.target(p.TransportPort)))
 		}
-		f.Ports[p.TransportPort] = backends
+		if f.Ports[p.TransportPort] = backends; p.Sticky {
+			f.Sticky = append(f.Sticky, p.TransportPort)
+		}
 	}
 	return f
 }
