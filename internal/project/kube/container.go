@@ -35,7 +35,8 @@ func (b *jobBuilder) container(c field, initOrder int) *hclblock.Block {
 	if t.taskName != "" && !dnsLabelShape().MatchString(t.taskName) {
 		c.get("name").fail("invalid name: use up to 63 lowercase letters, digits and dashes")
 	}
-	c.ignore("terminationMessagePolicy", "stdinOnce", "resizePolicy") // a diagnosis shows the logs anyway
+	c.ignore("stdinOnce", "resizePolicy")
+	c.get("terminationMessagePolicy").noEffect("the message comes only from the termination log: see `cluster kube logs`", "File")
 	t.task = new(hclblock.Block).Block("task", t.taskName).Put("driver", "docker")
 	t.task.Put("grace_period", max(b.pod.get("terminationGracePeriodSeconds").seconds(30), time.Second))
 	if file := c.get("terminationMessagePath").str(); file != "" && file != cluster.DefaultTerminationLog && b.podRules {

@@ -254,7 +254,7 @@ func formatEntries(entries map[string]string) string {
 }
 
 // resourceField returns a container's request or limit. Without a limit, Kubernetes gives the node's
-// capacity, which is known here only for CPUs.
+// capacity, which is known here only for CPUs and memory, and without a divisor.
 func (t *taskBuilder) resourceField(f field) (_ text, found bool) {
 	container := t.container
 	for _, other := range t.pod.get("containers").list() {
@@ -270,6 +270,8 @@ func (t *taskBuilder) resourceField(f field) (_ text, found bool) {
 		return literal(strconv.FormatFloat(math.Ceil(value/divisor-1e-9), 'f', 0, 64)), true
 	case name == "cpu" && divisor == 1:
 		return reference("attr.cpu.numcores"), true
+	case name == "memory" && divisor == 1 && t.podRules:
+		return reference("attr.memory.totalbytes"), true
 	}
 	f.warn("the container has no such limit, so the value is not set: set resources.limits.%.40s", name)
 	return nil, false

@@ -50,6 +50,9 @@ func (b *jobBuilder) readFiles(source field, mode int) (files []file, found bool
 			keys = append(keys, item.get("key").required())
 		}
 		data, optional := b.lookUp(f, ref, keys)
+		if _, exists := b.data[ref]; optional && !exists && ref.Name != "" && !b.Offline {
+			f.warn("%s does not exist, and a volume gets new files only in a new pod: create it now, or expect a restart then", ref)
+		}
 		for i, item := range items {
 			name, itemMode := item.relativePath(item.get("path").required()), item.get("mode").fileMode(mode)
 			if _, exists := data[keys[i]]; exists || kind == Secret && !optional {
@@ -142,7 +145,7 @@ const maxLiveBytes = 24 << 10
 // templateText returns the template of a file. isPlain means that it is the file's content itself.
 func (t *taskBuilder) templateText(f file, live bool) (data string, isPlain bool) {
 	if f.ref == (Ref{}) {
-		return t.downwardTemplate(f.downward), false
+		return t.downwardTemplate(f.downward, live), false
 	}
 	value, exists := t.data[f.ref][f.key]
 	item, decode := project.Item{Value: value, Live: live, External: !exists, Literal: f.ref.Kind == ConfigMap}, ""
@@ -150,20 +153,40 @@ func (t *taskBuilder) templateText(f file, live bool) (data string, isPlain bool
 		item.Value, item.Base64, decode = base64.StdEncoding.EncodeToString([]byte(value)), true, " | base64Decode"
 	}
 	key := dataItemKey(f.ref, f.key)
-	if f.ref.Kind == ConfigMap {
-		if cost := len(key) + len(item.Value); live && !t.liveKeys[key] && t.liveBytes+cost <= maxLiveBytes {
-			t.liveKeys[key], t.liveBytes = true, t.liveBytes+cost
-		}
-	}
+	fits := f.ref.Kind == ConfigMap && live && t.reserveLive(key, item.Value)
 	switch {
 	case exists && value == "":
 		return `{{ "" }}`, false
-	case f.ref.Kind == Secret || live && t.liveKeys[key]:
-		return fmt.Sprintf("{{ with nomadVar `%s` }}{{ (index . `%s`).Value%s }}{{ end }}", t.job.Variable, t.addItem(key, item), decode), false
+	case f.ref.Kind == Secret || fits:
+		return t.itemTemplate(key, item, decode), false
 	case item.Base64 || !norm.NFC.IsNormalString(value) || strings.TrimSpace(value) == "":
 		return "{{ base64Decode `" + base64.StdEncoding.EncodeToString([]byte(value)) + "` }}", false
 	}
 	return value, true
+}
+
+// reserveLive reports whether the job's variable has room for a value that is not secret.
+func (t *taskBuilder) reserveLive(key, value string) bool {
+	if cost := len(key) + len(value); !t.liveKeys[key] && t.liveBytes+cost <= maxLiveBytes {
+		t.liveKeys[key], t.liveBytes = true, t.liveBytes+cost
+	}
+	return t.liveKeys[key]
+}
+
+// itemTemplate stores a file's content in the job's variable, and returns the template that reads it.
+func (t *taskBuilder) itemTemplate(key string, item project.Item, pipeline string) string {
+	return fmt.Sprintf("{{ with nomadVar `%s` }}{{ (index . `%s`).Value%s }}{{ end }}", t.job.Variable, t.addItem(key, item), pipeline)
+}
+
+// liveMetadata returns a template that follows a Pod's labels or annotations. In other workloads, a change
+// of those replaces the pods.
+func (t *taskBuilder) liveMetadata(fieldPath string, value text, live bool) (data string, isLive bool) {
+	isMetadata := strings.HasPrefix(fieldPath, "metadata.labels") || strings.HasPrefix(fieldPath, "metadata.annotations")
+	key := project.LiteralItemPrefix + "pod_" + shortHash(fieldPath)
+	if !live || !isMetadata || !t.updatesMetadata() || len(value) != 1 || value[0].value == "" || !isText(value[0].value) || !t.reserveLive(key, value[0].value) {
+		return "", false
+	}
+	return t.itemTemplate(key, project.Item{Value: value[0].value, Live: true, Literal: true}, ""), true
 }
 
 // unusedDelimiters returns template delimiters that the text does not contain.
@@ -175,10 +198,13 @@ func unusedDelimiters(data string) (left, right string) {
 	return "{{" + mark, mark + "}}"
 }
 
-func (t *taskBuilder) downwardTemplate(item field) string {
+func (t *taskBuilder) downwardTemplate(item field, live bool) string {
 	var value text
 	if f := item.get("fieldRef"); f.exists() {
 		value = t.podField(f)
+		if data, isLive := t.liveMetadata(f.get("fieldPath").str(), value, live); isLive {
+			return data
+		}
 	} else {
 		value, _ = t.resourceField(item.get("resourceFieldRef"))
 	}

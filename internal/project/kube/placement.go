@@ -76,6 +76,25 @@ func (b *jobBuilder) placement() {
 	}
 	affinity.get("podAffinity").noEffect("pods that share a claim run on one node anyway; for others, use nodeSelector")
 	b.antiAffinity(affinity.get("podAntiAffinity"))
+	b.warnOfAdoption()
+}
+
+// warnOfAdoption reports the Pods that Kubernetes would count among a controller's replicas.
+func (b *jobBuilder) warnOfAdoption() {
+	if b.object.Kind != ReplicaSet && b.object.Kind != ReplicationController {
+		return
+	}
+	f, selector := b.spec.get("selector"), selectorOf(b.labels)
+	if b.object.Kind == ReplicaSet {
+		selector = f.selector()
+	} else if f.isSet() {
+		selector = selectorOf(f.labels())
+	}
+	for _, w := range b.selectWorkloads(selector) {
+		if w.object.Kind == Pod && len(selector) > 0 {
+			f.warn("%s matches but is not adopted, so it runs in addition to the replicas: delete it, or change its labels", w.object.Ref)
+		}
+	}
 }
 
 func (b *jobBuilder) constrain(c condition) {

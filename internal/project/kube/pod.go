@@ -20,8 +20,9 @@ const (
 )
 
 func (b *jobBuilder) translatePod() {
-	// No node has taints or an API server, and Services are found by DNS.
-	b.pod.ignore("tolerations", "automountServiceAccountToken", "enableServiceLinks", "preemptionPolicy", "priority", "overhead")
+	// No node has taints or an API server.
+	b.pod.ignore("tolerations", "automountServiceAccountToken", "preemptionPolicy", "priority", "overhead")
+	b.pod.get("enableServiceLinks").noEffect("Services are not in the environment, so use their DNS names")
 	b.pod.get("schedulerName").noEffect("the cluster has one scheduler", "default-scheduler")
 	b.pod.get("priorityClassName").noEffect("all pods have the same priority")
 	b.pod.get("shareProcessNamespace").noEffect("containers do not see each other's processes")

@@ -24,6 +24,59 @@ func TestPodRules(t *testing.T) {
 	})
 }
 
+func TestDifferencesFromKubernetesAreReported(t *testing.T) {
+	lone := obj(Pod, "lone, labels: {app: web}", "spec: {containers: [{name: main, image: 'app:1'}]}")
+	play(t, []scenario{
+		{name: "a ReplicaSet adopts no Pod", manifests: lone + workloadWith(ReplicaSet, "web", "selector: {matchLabels: {app: web}},", "", ""), want: want("warning …pod/lone matches but is not adopted")},
+		{name: "nor does a ReplicationController", manifests: lone + workloadWith(ReplicationController, "web", "", "", ""), want: want("warning …not adopted")},
+		{name: "a Deployment would not either", manifests: lone + workloadWith(Deployment, "web", "selector: {matchLabels: {app: web}},", "", "")},
+		{name: "absent optional volume", manifests: mounting("secret: {secretName: s, optional: true}", ""), want: want("warning …secret/s does not exist…only in a new pod")},
+		{name: "present optional volume", manifests: obj(Secret, "s", "") + mounting("secret: {secretName: s, optional: true}", "")},
+		{name: "service links", manifests: web("enableServiceLinks: true,", ""), want: want("warning …not in the environment")},
+		{name: "defaults", manifests: web("enableServiceLinks: false,", "terminationMessagePolicy: File")},
+		{name: "logs as the termination message", manifests: web("", "terminationMessagePolicy: FallbackToLogsOnError"), want: want("warning …only from the termination log")},
+		{name: "deadline", manifests: strings.Replace(lone, "spec: {", "spec: {activeDeadlineSeconds: 5, ", 1), want: want("warning …has no deadline")},
+	})
+}
+
+func TestMemoryLimitDefaultsToTheNodes(t *testing.T) {
+	manifests := web("", "env: [{name: M, valueFrom: {resourceFieldRef: {resource: limits.memory}}}]")
+	play(t, []scenario{
+		{name: "new job", manifests: manifests, offline: true, want: want(`M = "${attr.memory.totalbytes}"`)},
+		{name: "job of version 0.4.0", manifests: manifests, want: want("warning …no such limit", "!totalbytes")},
+	})
+}
+
+func TestSessionAffinity(t *testing.T) {
+	manifests := web("", "") + strings.Replace(webService, "spec: {", "spec: {sessionAffinity: ClientIP, ", 1)
+	play(t, []scenario{
+		{name: "ClientIP", manifests: manifests, want: want("sticky = true")},
+		{name: "default", manifests: web("", "") + webService, want: want("!sticky")},
+		{name: "older nodes", manifests: manifests, cluster: Cluster{FeatureLevel: 2}, want: want("warning …until all agents are upgraded", "!sticky")},
+	})
+}
+
+func TestPodAnnotationsChangeInPlace(t *testing.T) {
+	translate := func(value string, record project.Record) *project.Job {
+		objects, _ := load(t, obj(Pod, "p, annotations: {a: "+value+"}", "spec: {containers: [{name: main, image: 'app:1', volumeMounts: [{name: v, mountPath: /v}]}], "+
+			"volumes: [{name: v, downwardAPI: {items: [{path: a, fieldRef: {fieldPath: metadata.annotations}}]}}]}"))
+		return (&Source{Namespace: "default", Objects: Merge(nil, objects, MergeOptions{Project: "shop"}).Objects}).Run(record).Bundle().Jobs[0]
+	}
+	current := project.Record{Backoff: []string{"p"}}
+	before, after := translate("one", current), translate("two", current)
+	if string(before.HCL) != string(after.HCL) || len(after.Items) != 1 {
+		t.Fatalf("the job changes, or has %d items:\n%s", len(after.Items), after.HCL)
+	}
+	for _, item := range after.Items {
+		if item.Value != `a="two"` || !item.Live {
+			t.Errorf("got the item %+v", item)
+		}
+	}
+	if old := translate("one", project.Record{}); len(old.Items) > 0 || !strings.Contains(string(old.HCL), "kube_annotations") {
+		t.Errorf("a job of version 0.4.0 changes:\n%s", old.HCL)
+	}
+}
+
 func TestReloaderReplacesPodsButNotAfterAnUpgradeAlone(t *testing.T) {
 	for _, c := range []struct {
 		annotation                string

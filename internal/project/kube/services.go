@@ -23,6 +23,7 @@ type service struct {
 	ports           []servicePort
 	headless        bool
 	publishNotReady bool
+	sticky          bool
 	externalName    string
 }
 
@@ -61,6 +62,11 @@ func (t *translator) readService(root field) {
 		publishNotReady: spec.get("publishNotReadyAddresses").bool() || root.object.annotation("service.alpha.kubernetes.io/tolerate-unready-endpoints") == "true"}
 	t.services = append(t.services, s)
 	checkServiceOptions(root, kind)
+	if f := spec.get("sessionAffinity"); t.Cluster.hasOlderNodes() {
+		f.noEffect("each connection can reach another pod until all agents are upgraded", "None")
+	} else {
+		s.sticky = f.oneOf("None", "ClientIP") == "ClientIP"
+	}
 	for _, f := range spec.get("ports").list() {
 		if p, supported := t.readServicePort(f, kind); supported {
 			s.ports = append(s.ports, p)
@@ -125,7 +131,6 @@ func checkServiceOptions(root field, kind string) {
 	spec.ignore("clusterIPs", "ipFamilies", "ipFamilyPolicy", "allocateLoadBalancerNodePorts", "healthCheckNodePort",
 		"sessionAffinityConfig", "trafficDistribution")
 	spec.get("clusterIP").noEffect("a Service has no fixed address: use its name", "None")
-	spec.get("sessionAffinity").noEffect("each connection can reach another pod", "None")
 	spec.get("internalTrafficPolicy").noEffect("connections reach the pods on all nodes", "Cluster")
 	spec.get("externalTrafficPolicy").noEffect("pods may see a node's address instead of the client's: use hostPort or a route to keep it", "Cluster")
 	spec.get("externalIPs").noEffect("only a Service of type NodePort or LoadBalancer has external addresses, which are those of all nodes")
@@ -239,7 +244,8 @@ func (b *jobBuilder) aliases() {
 			alias.Put("index", *s.index)
 		}
 		for _, p := range ports {
-			alias.Block("port").Set("name", p.name).Put("port", p.port).Put("to", p.targetIn(b.workload)).Put("protocol", p.protocol).Set("node_ports", p.nodePorts)
+			alias.Block("port").Set("name", p.name).Put("port", p.port).Put("to", p.targetIn(b.workload)).Put("protocol", p.protocol).
+				Set("node_ports", p.nodePorts).Set("sticky", s.sticky)
 		}
 	}
 }

@@ -139,9 +139,14 @@ func (b *jobBuilder) annotations() {
 			fmt.Fprintf(&all, "%q=%q\n", a.key(), a.str())
 		}
 	}
-	if all.Len() > 0 {
+	if all.Len() > 0 && !b.updatesMetadata() {
 		b.jobMeta["kube_annotations"] = shortHash(all.String())
 	}
+}
+
+// updatesMetadata reports whether the pod keeps running when its labels or annotations change.
+func (b *jobBuilder) updatesMetadata() bool {
+	return b.podRules && b.object.Kind == Pod && !b.object.RunsOnce()
 }
 
 const multusAnnotation = "k8s.v1.cni.cncf.io/networks"
@@ -180,6 +185,7 @@ func (b *jobBuilder) controller() {
 		b.reschedule(0)
 		b.group.Set("deadline", b.pod.get("activeDeadlineSeconds").seconds(0))
 	case kind == Pod:
+		b.pod.get("activeDeadlineSeconds").noEffect("a pod that always restarts has no deadline: set restartPolicy to OnFailure or Never")
 		b.update(1, true, 0, defaultProgressDeadline)
 	default:
 		if b.restart != "Always" {

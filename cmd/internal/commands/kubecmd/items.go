@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
@@ -68,8 +69,31 @@ func (s *session) podItem(p kubedeploy.Pod) item {
 			"metadata": map[string]any{"name": p.Name, "uid": p.Alloc.ID, "labels": p.Group.Labels,
 				"ownerReferences": []map[string]any{{"kind": p.Owner.Kind, "name": p.Owner.Name, "controller": true}}},
 			"spec": map[string]any{"nodeName": p.Alloc.NodeName},
-			"status": map[string]any{"phase": phase, "conditions": []map[string]string{
+			"status": map[string]any{"phase": phase, "containerStatuses": containerStatuses(p), "conditions": []map[string]string{
 				{"type": "Ready", "status": termfmt.Capitalize(strconv.FormatBool(p.IsReady()))}}}})}
+}
+
+// containerStatuses leaves out init containers, as Kubernetes does.
+func containerStatuses(p kubedeploy.Pod) (all []map[string]any) {
+	for i := range p.Group.Tasks {
+		task := &p.Group.Tasks[i]
+		if task.Lifecycle != nil {
+			continue
+		}
+		current, state, details := p.Alloc.TaskStates[task.Name], "waiting", map[string]any{}
+		switch current.State {
+		case cluster.TaskRunning:
+			state = "running"
+		case cluster.TaskDead:
+			for _, e := range current.Events {
+				if e.Type == cluster.EventTerminated.String() && e.Facts != nil {
+					state, details = "terminated", map[string]any{"exitCode": e.Facts.ExitCode, "message": e.Facts.Message}
+				}
+			}
+		}
+		all = append(all, map[string]any{"name": task.Name, "restartCount": current.Restarts, "state": map[string]any{state: details}})
+	}
+	return all
 }
 
 // describeWorkload also covers one whose job does not exist, such as a Job that was garbage collected.

@@ -57,6 +57,9 @@ func (d *Deployer) PlanDelete(ctx context.Context, selections []Selection, volum
 		for _, o := range kept {
 			d.warn(n.Name, "%s is kept, because %s: to delete it too, run `cluster kube delete -n %s %[1]s`", o.Ref, keepReason(o), n.Name)
 		}
+		if len(deleted) < len(stored) && slices.ContainsFunc(deleted, func(o *kube.Object) bool { return o.Kind == kube.Namespace }) {
+			d.warn(n.Name, "deleting a Namespace does not delete the other objects in it: list them with `cluster kube get -n %s`", n.Name)
+		}
 		d.removeObjects(n, stored, deleted)
 		plan.Namespaces, removed[n.Name] = append(plan.Namespaces, n), deleted
 	}

@@ -177,6 +177,9 @@ func confirmPruning(changes []kube.Change, origin string) []project.Confirmation
 func (d *Deployer) planJobs(ctx context.Context, plan *Plan, volumes volumeFilter) error {
 	var fatal []project.Problem
 	for _, n := range plan.Namespaces {
+		if err := d.warnOfScaling(ctx, n); err != nil {
+			return err
+		}
 		for _, b := range n.Batches {
 			err := d.planBatch(ctx, n, b, plan.jobs)
 			if found, ok := errors.AsType[*project.InvalidError](err); ok {
