@@ -50,7 +50,7 @@ FULL_PROPERTIES := RAPID_CHECKS=500 RAPID_STEPS=60
 SKIP_SLOW = $(if $(value RUN),,CLUSTER_SKIP_SLOW=1)
 # The packages that drive real agents or kernels are not tested with the race detector.
 E2E := ./e2e ./e2e/fleet ./e2e/bench/scale
-RACED = $$(go list $(LONG) ./... | grep -vxF "$$(go list $(E2E) ./e2e/emulated ./e2e/hosts ./e2e/soak)")
+RACED = $$(go list $(LONG) ./... | grep -vxF "$$(go list $(E2E) ./e2e/conformance ./e2e/emulated ./e2e/hosts ./e2e/soak)")
 
 test: ## the tests that need neither root nor extra software, if their inputs have changed
 	@echo "Running the fast tier. Slow, root, Docker, race and end-to-end tests are left out: see CONTRIBUTING.md."

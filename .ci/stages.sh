@@ -25,6 +25,7 @@ kube-convert      all        60  idle  conversion of the applications in CLUSTER
 arbiter           all       600  idle  the exploration of the states of replicated volumes
 e2e-all           all      2400  -     make e2e
 race-all          all      1800  -     make race
+conformance       all       300  -     the workload entries of the Kubernetes conformance list, on two nodes
 external-data     all        60  -     the stored-data check in CLUSTER_RELEASE_CHECKS, for each release
 corpus            all        60  -     the job files in CLUSTER_CORPUS, on a real agent
 benchmarks        all        90  -     each benchmark, once
@@ -107,6 +108,7 @@ stage_race_all() { make_tests race; }
 stage_check() { make -s check; }
 stage_check_peers() { make -s check MODULES='e2e/acmeserver e2e/discovery'; }
 stage_arbiter() { "$run/testreport" -events "$events" go test -vet=off -timeout 1h ./internal/storage/arbiter -faults 3; }
+stage_conformance() { "$run/testreport" -events "$events" go test -count=1 -vet=off -timeout 30m ./e2e/conformance; }
 stage_cross() { make -s cross; }
 stage_install() { .ci/install; }
 stage_fuzz() { make -s fuzz SECONDS=1; }
