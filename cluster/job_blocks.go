@@ -17,6 +17,8 @@ type PeriodicConfig struct {
 	SpecType string `hcl:"-" default:"cron"`
 	// ProhibitOverlap skips a launch while the previous one is still running.
 	ProhibitOverlap bool `hcl:"prohibit_overlap"`
+	// StopPrevious stops the unfinished launches when the next one is due.
+	StopPrevious bool `hcl:"stop_previous" json:",omitempty"`
 	// TimeZone is the time zone of the cron expressions, such as Europe/Berlin.
 	TimeZone string `hcl:"time_zone" default:"UTC"`
 }

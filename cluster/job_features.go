@@ -40,6 +40,8 @@ func (j *Job) FeatureLevel() (level int, setting string) {
 	switch {
 	case level < 3 && j.Update.Strategy != "":
 		return 3, "strategy in an update block"
+	case level < 3 && j.Periodic != nil && j.Periodic.StopPrevious:
+		return 3, "stop_previous"
 	case level == 0 && j.Update.StopFirst:
 		return 1, "stop_first"
 	}

@@ -13,6 +13,7 @@ func (v *validator) periodic() {
 	}
 	v.check(v.job.IsBatch(), at, `Periodic can only be used with "batch" or "sysbatch" scheduler; set type = "batch"`)
 	v.warn(v.job.ParameterizedJob != nil, at, "a job that is both periodic and parameterized only runs after it is dispatched")
+	v.check(!p.StopPrevious || !p.ProhibitOverlap, at.Field("stop_previous"), "prohibit_overlap would skip the launch that stop_previous makes way for; remove one")
 	if !p.Enabled {
 		return
 	}

@@ -112,6 +112,28 @@ func TestOnlyOneLaunchWaitsForANode(t *testing.T) {
 }
 
 // While one launch is unfinished, no other starts, and the skipped launches are counted.
+func TestLaunchStopsThePreviousOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := startOffline(t, t.TempDir())
+		l.registerNode(nodeID, 100_000)
+		l.startClients(nodeID)
+		defer l.startHeartbeats(nodeID)()
+		job := everySecondJob(true)
+		job.Periodic.StopPrevious = true
+		if _, err := l.Apply(context.Background(), &state.RegisterJob{At: time.Now().UnixNano(), Job: job}); err != nil {
+			t.Fatal(err)
+		}
+		sn := l.eventually("three launches", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) >= 3 })
+		slots := launchSlots(sn)
+		for _, slot := range slots[:len(slots)-1] {
+			if !sn.Job("default", fmt.Sprintf("tick/periodic-%d", slot)).Stop {
+				t.Errorf("launch %d of %v is not stopped", slot, slots)
+			}
+		}
+	})
+}
+
 func TestLaunchesDoNotOverlap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

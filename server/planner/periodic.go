@@ -137,13 +137,17 @@ func (p *Planner) launchPeriodic(ctx context.Context, snapshot *state.Snapshot, 
 	switch {
 	case t.Restated:
 		log.Warn("periodic job was registered while the clock was wrong; restarting its schedule", "until", time.Unix(0, snapshot.Launches(t.job.Namespace, t.job.ID).Since))
-	case hasWaitingLaunch(snapshot, t.job):
+	case hasWaitingLaunch(snapshot, t.job) && !t.job.Periodic.StopPrevious:
 		log.Info("launch skipped: the previous launch is still waiting for a node", "slot", time.Unix(t.Slot, 0).UTC())
 		command.Launches = t.Skip()
 	case t.job.Periodic.ProhibitOverlap && hasActiveLaunch(snapshot, t.job):
 		log.Info("launch skipped: the previous launch is still running", "slot", time.Unix(t.Slot, 0).UTC())
 		command.Launches = t.Skip()
 	default:
+		if err := p.stopPrevious(ctx, snapshot, t.job, now); err != nil {
+			log.Warn("cannot stop the previous launch, retrying", "err", err)
+			return false
+		}
 		command.Job = t.job.PeriodicLaunch(t.Slot)
 		if !command.Job.IsTemplate() {
 			eval := command.Job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerPeriodicJob, now)
@@ -163,6 +167,24 @@ func (p *Planner) launchPeriodic(ctx context.Context, snapshot *state.Snapshot, 
 		log.Warn("launch is blocked until its namespace allows it", "slot", time.Unix(t.Slot, 0).UTC(), "err", err)
 	}
 	return false
+}
+
+// stopPrevious stops the unfinished launches of a job with stop_previous.
+func (p *Planner) stopPrevious(ctx context.Context, snapshot *state.Snapshot, job *cluster.Job, now time.Time) error {
+	if !job.Periodic.StopPrevious {
+		return nil
+	}
+	for launch := range snapshot.Launched(job.Namespace, job.ID) {
+		if launch.Stop || launch.Status == cluster.JobStatusDead {
+			continue
+		}
+		eval := launch.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobDeregister, now)
+		if _, err := p.config.Apply(ctx, &state.DeregisterJob{At: now.UnixNano(), Namespace: launch.Namespace, ID: launch.ID, Eval: &eval}); err != nil {
+			return err
+		}
+		p.logger.Info("launch stopped: the next one is due", "job", launch.ID)
+	}
+	return nil
 }
 
 // hasActiveLaunch reports whether a launch of the job is unfinished. A stopped launch is finished

@@ -10,10 +10,14 @@ import (
 // A conversion has the rules of pods, as a job does that the record lists.
 func TestPodRules(t *testing.T) {
 	recreate := workloadWith(Deployment, "web", "strategy: {type: Recreate},", "", "")
+	replacing := obj(CronJob, "tick", "spec: {schedule: '@daily', concurrencyPolicy: Replace, "+
+		"jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: main, image: 'app:1'}]}}}}}")
 	play(t, []scenario{
 		{name: "Recreate", manifests: recreate, offline: true, want: want("pod = true", `strategy = "recreate"`)},
 		{name: "Parallel StatefulSet", manifests: workloadWith(StatefulSet, "db", "podManagementPolicy: Parallel,", "", ""), offline: true, want: want(`strategy = "stateful"`, "!ordered")},
 		{name: "Job", manifests: workloadWith(Job, "once", "", "restartPolicy: Never,", ""), offline: true, want: want("pod = true", `attempts = 6 …"exponential" max_delay = "10m"`)},
+		{name: "CronJob with Replace", manifests: replacing, offline: true, want: want("stop_previous = true", "!prohibit_overlap")},
+		{name: "CronJob with Replace of version 0.4.0", manifests: replacing, want: want("prohibit_overlap = true", "!stop_previous")},
 		{name: "termination log", manifests: web("", "terminationMessagePath: /why"), offline: true, want: want(`termination_log = "/why"`)},
 		{name: "default termination log", manifests: web("", "terminationMessagePath: /dev/termination-log"), offline: true, want: want("!termination")},
 		{name: "jobs of version 0.4.0", manifests: recreate + workloadWith(StatefulSet, "db", "", "", "terminationMessagePath: /why") + workloadWith(Job, "once", "", "restartPolicy: Never,", ""),

@@ -390,11 +390,8 @@ func (b *jobBuilder) periodic(spec field) {
 	if fields := len(strings.Fields(cron)); cron != "" && fields != 5 && (fields != 1 || cron[0] != '@') {
 		schedule.fail("expected five fields, as in 0 3 * * *, or a shortcut such as @daily; the time zone belongs in timeZone")
 	}
-	policy := spec.get("concurrencyPolicy")
-	concurrency := policy.oneOf("Allow", "Forbid", "Replace")
-	if concurrency == "Replace" {
-		policy.warn("Replace acts as Forbid, so a launch is skipped while the previous one runs: set activeDeadlineSeconds to end that one")
-	}
-	b.root.Block("periodic").Put("crons", []string{cron}).Set("prohibit_overlap", concurrency != "Allow").
+	concurrency := spec.get("concurrencyPolicy").oneOf("Allow", "Forbid", "Replace")
+	replaces := concurrency == "Replace" && b.podRules
+	b.root.Block("periodic").Put("crons", []string{cron}).Set("prohibit_overlap", concurrency != "Allow" && !replaces).Set("stop_previous", replaces).
 		Set("time_zone", spec.get("timeZone").str()).Put("enabled", !spec.get("suspend").bool())
 }
