@@ -41,7 +41,7 @@ func (j *Job) HasFailedAsWhole(g *TaskGroup, allocs []*Allocation) bool {
 	for _, a := range allocs {
 		details := a.Details()
 		if a.TaskGroup == g.Name && a.Job.CreateIndex == j.CreateIndex && a.Job.Version == j.Version && details.NextAllocation.IsZero() {
-			failures += len(details.Reschedules) + boolToInt(a.ClientStatus == ClientFailed && !a.FailedByDisk())
+			failures += len(details.Reschedules) + boolToInt(a.ClientStatus == ClientFailed && !a.FailedByDisk() && !a.ServerTerminal())
 		}
 	}
 	return failures > g.ReschedulePolicy.Attempts
