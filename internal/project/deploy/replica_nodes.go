@@ -47,7 +47,7 @@ func (p *planner) chooseReplicaNodes(ctx context.Context) error {
 }
 
 // findReplicaNode returns a node for one replica of the job. It prefers the nodes that occur least
-// often in used.
+// often in used. The node of the request applies only to a single replica.
 func (p *planner) findReplicaNode(ctx context.Context, j *selectedJob, volumes []string, used []cluster.ID) (cluster.ID, error) {
 	replicas := map[cluster.ID]int{}
 	for _, node := range used {
@@ -57,6 +57,10 @@ func (p *planner) findReplicaNode(ctx context.Context, j *selectedJob, volumes [
 	}
 	c := api.Colocation{Groups: map[string][]string{j.ID: j.dataGroups()}, Volume: volumes[0], KeptPorts: p.keptPorts(), PlannedVolumes: p.plannedVolumes()}
 	p.addReplication(&c, volumes)
+	var requested []cluster.Constraint
+	if !p.request.Node.IsZero() && len(j.ReplicaVolumes) == 1 {
+		requested = append(requested, colocate.NodeConstraint("=", p.request.Node))
+	}
 	for most := 0; ; most++ {
 		var excluded []cluster.Constraint
 		for _, node := range slices.SortedFunc(maps.Keys(replicas), cluster.ID.Compare) {
@@ -64,7 +68,7 @@ func (p *planner) findReplicaNode(ctx context.Context, j *selectedJob, volumes [
 				excluded = append(excluded, colocate.NodeConstraint("!=", node))
 			}
 		}
-		node, secondary, err := p.colocateJobs(ctx, []*cluster.Job{oneReplica(p.trialSpec(j, excluded...))}, c)
+		node, secondary, err := p.colocateJobs(ctx, []*cluster.Job{oneReplica(p.trialSpec(j, slices.Concat(requested, excluded)...))}, c)
 		if err == nil && !node.IsZero() {
 			for _, name := range volumes {
 				p.secondaries[name] = secondary

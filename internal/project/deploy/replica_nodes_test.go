@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -51,4 +52,26 @@ func TestReplicaVolumeStaysWithAnotherJobThatMountsIt(t *testing.T) {
 			}
 		}
 	})
+}
+
+// singleReplica has only the job with one volume per replica.
+type singleReplica struct{ replicaWithBackup }
+
+func (s singleReplica) Translate(record project.Record) *project.Bundle {
+	b := s.replicaWithBackup.Translate(record)
+	b.Declared, b.Jobs = b.Declared[1:], b.Jobs[1:]
+	delete(b.Volumes, "dumps")
+	return b
+}
+
+func TestSingleReplicaGetsTheRequestedNode(t *testing.T) {
+	for node, name := range map[cluster.ID]string{nodeA: "a", nodeB: "b"} {
+		simulate(t, func(t *testing.T, f *fixture) {
+			plan, err := f.newRunOf(singleReplica{}).plan(project.Request{Node: node})
+			f.must(err)
+			if got := plan.Volumes[0].CreateOn; got != node {
+				t.Errorf("the volume is created on node %s, want %s", nodeNames[got], name)
+			}
+		})
+	}
 }

@@ -23,7 +23,7 @@ func planFlags(more ...cli.Flag) []cli.Flag {
 	return translationFlags(append([]cli.Flag{
 		&cli.BoolFlag{Name: "prune", Usage: "delete the project's objects that are not in the manifests; their volumes are kept"},
 		&cli.StringSliceFlag{Name: "replace-secret", Usage: "give a chart's Secret `NAME`, or all with '*', its rendered values instead of the stored ones (repeatable)"},
-		&cli.StringFlag{Name: "node", Usage: "use `NODE` for the new volumes of claims, and for host paths"},
+		&cli.StringFlag{Name: "node", Usage: "use `NODE` for host paths and new volumes, except those of a StatefulSet with several pods"},
 	}, more...)...)
 }
 
