@@ -305,6 +305,18 @@ func TestRevisionsGoWithTheirJobVersions(t *testing.T) {
 	}
 }
 
+func TestRevisionOfAPrunedConfigMapGoesWithTheLastJob(t *testing.T) {
+	p := newKubeProject(t)
+	job := kubeObject("batch/v1", "Job", "once", "spec: {template: {spec: {restartPolicy: Never, containers: [{name: main, image: app, imagePullPolicy: Never}]}}}")
+	p.deploy(job, kubeObject("v1", "ConfigMap", "env", ""))
+	p.run(p.plan(true, job))
+	before := p.revisionPaths()
+	p.expect("", "PUT /v1/project/shop/down", "", 200, "")
+	if after := p.revisionPaths(); len(before) != 1 || len(after) > 0 {
+		t.Errorf("got the revisions %q, and %q after the deletion, want one and none", before, after)
+	}
+}
+
 func TestPartlyRolledBackSyncRestoresItsOtherWorkloads(t *testing.T) {
 	p := newKubeProject(t)
 	p.deploy(kubeDeployment("web", 1, 1, ""), kubeDeployment("db", 1, 1, ""))

@@ -166,7 +166,7 @@ func replacesRevision(c kube.Change) bool {
 func (d *Deployer) updateRevisions(ctx context.Context, n *Namespace, removed bool) error {
 	projects := map[string]bool{}
 	for _, c := range n.Changes {
-		if !removed && replacesRevision(c) || removed && c.New == nil && c.Old.HasRevisions() {
+		if !removed && replacesRevision(c) || removed && c.New == nil && (c.Old.HasRevisions() || c.Old.Kind.IsWorkload()) {
 			projects[c.Old.Project] = true
 		}
 	}
