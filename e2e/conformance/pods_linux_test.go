@@ -5,6 +5,7 @@ package conformance
 import (
 	"encoding/json"
 	"fmt"
+	"path"
 	"regexp"
 	"strings"
 	"time"
@@ -13,8 +14,8 @@ import (
 func containers(s *scenario) {
 	env := []string{"{name: A, value: a}", "{name: COMPOSED, value: '$(A);$(A)'}",
 		"{name: MAP, valueFrom: {configMapKeyRef: {name: values, key: map-key}}}", "{name: SECRET, valueFrom: {secretKeyRef: {name: values, key: secret-key}}}"}
-	for _, path := range []string{"metadata.name", "metadata.namespace", "metadata.uid", "status.podIP", "status.hostIP", "status.hostIPs"} {
-		env = append(env, fmt.Sprintf("{name: %s, valueFrom: {fieldRef: {fieldPath: %[1]s}}}", path))
+	for _, field := range []string{"metadata.name", "metadata.namespace", "metadata.uid", "status.podIP", "status.hostIP", "status.hostIPs"} {
+		env = append(env, fmt.Sprintf("{name: %s, valueFrom: {fieldRef: {fieldPath: %[1]s}}}", field))
 	}
 	for resource := range resourceValues {
 		env = append(env, fmt.Sprintf("{name: %s, valueFrom: {resourceFieldRef: {resource: %[1]s}}}", resource))
@@ -48,7 +49,7 @@ func containers(s *scenario) {
 
 	// logs expects a line for each pattern in the log of a pod that completes.
 	logs := func(target string, patterns ...string) string {
-		s.awaitPods(strings.Fields(target)[0], `\S+ \S+ Completed 0 \w`)
+		s.awaitPods(path.Base(strings.Fields(target)[0]), `\S+ \S+ Completed 0 \w`)
 		output := s.cluster(append([]string{"kube", "logs"}, strings.Fields(target)...)...)
 		for _, pattern := range patterns {
 			s.expect("the log of "+target, output, `(?s)(.*\n)?`+pattern+`(\n.*)?`)
@@ -97,8 +98,8 @@ func containers(s *scenario) {
 		})
 	}
 	s.check("service-links", func() {
-		s.submit(pod("links", once, "enableServiceLinks: true", only("command: [env]")))
-		logs("links", `LINKED_SERVICE_HOST=\S+`, "LINKED_SERVICE_PORT=80", `LINKED_PORT=tcp://\S+:80`, `LINKED_PORT_80_TCP=tcp://\S+:80`,
+		s.submit(workload("Job", "links", "", once, "enableServiceLinks: true", only("command: [env]")))
+		logs("job/links", `LINKED_SERVICE_HOST=\S+`, "LINKED_SERVICE_PORT=80", `LINKED_PORT=tcp://\S+:80`, `LINKED_PORT_80_TCP=tcp://\S+:80`,
 			"LINKED_PORT_80_TCP_PORT=80", "LINKED_PORT_80_TCP_PROTO=tcp", `LINKED_PORT_80_TCP_ADDR=\S+`)
 	})
 	s.check("sysctl", func() {

@@ -22,7 +22,11 @@ const (
 func (b *jobBuilder) translatePod() {
 	// No node has taints or an API server.
 	b.pod.ignore("tolerations", "automountServiceAccountToken", "preemptionPolicy", "priority", "overhead")
-	b.pod.get("enableServiceLinks").noEffect("Services are not in the environment, so use their DNS names")
+	if links := b.pod.get("enableServiceLinks"); b.object.Kind == Pod { // an API server sets it in each
+		links.ignore()
+	} else {
+		links.noEffect("Services are not in the environment, so use their DNS names")
+	}
 	b.pod.get("schedulerName").noEffect("the cluster has one scheduler", "default-scheduler")
 	b.pod.get("priorityClassName").noEffect("all pods have the same priority")
 	b.pod.get("shareProcessNamespace").noEffect("containers do not see each other's processes")

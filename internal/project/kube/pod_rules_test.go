@@ -39,6 +39,7 @@ func TestDifferencesFromKubernetesAreReported(t *testing.T) {
 		{name: "service links", manifests: web("enableServiceLinks: true,", ""), want: want("warning …not in the environment")},
 		{name: "defaults", manifests: web("enableServiceLinks: false,", "terminationMessagePolicy: File")},
 		{name: "logs as the termination message", manifests: web("", "terminationMessagePolicy: FallbackToLogsOnError"), want: want("warning …only from the termination log")},
+		{name: "an API server's default", manifests: strings.Replace(lone, "spec: {", "spec: {enableServiceLinks: true, ", 1)},
 		{name: "deadline", manifests: strings.Replace(lone, "spec: {", "spec: {activeDeadlineSeconds: 5, ", 1), want: want("warning …has no deadline")},
 	})
 }
