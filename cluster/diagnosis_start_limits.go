@@ -78,8 +78,12 @@ func (di *DiagnosisInput) failureLimitCause(g *TaskGroup, a *Allocation) *Cause 
 	if a != nil && a.ClientStatus.Terminal() && !a.ServerTerminal() {
 		return nil
 	}
+	why := fmt.Sprintf("has failed more often than its limit of %d allows", g.ReschedulePolicy.Attempts)
+	if g.FailurePolicy != nil {
+		why = "has failed according to its failure policy"
+	}
 	const remedy = "fix the failure or raise the reschedule attempts, and run the job again"
 	return &Cause{Code: CauseTaskFailed, TaskGroup: g.Name, Since: di.Job.SubmitTime,
-		Text:     fmt.Sprintf("group %q has failed more often than its limit of %d allows, so its other allocations do not run", g.Name, g.ReschedulePolicy.Attempts),
+		Text:     fmt.Sprintf("group %q %s, so its other allocations do not run", g.Name, why),
 		Remedies: []Remedy{{"", di.advice(remedy, remedy, "fix the failure or raise backoffLimit in the manifest, and apply it again")}}}
 }

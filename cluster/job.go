@@ -200,6 +200,8 @@ type TaskGroup struct {
 	// prestart tasks run again after a reboot, and in a batch job, reschedule attempts count for the whole
 	// group. The guide to the task lifecycle lists all effects.
 	Pod bool `hcl:"pod" json:",omitempty"`
+	// FailurePolicy changes how the failures of a batch job's pods count.
+	FailurePolicy *FailurePolicy `hcl:"failure_policy,block" json:",omitempty"`
 	// Ordered starts each allocation of a service job only when those with lower indexes are ready.
 	// Updates and scaling down begin with the highest index.
 	Ordered bool `hcl:"ordered" json:",omitempty"`

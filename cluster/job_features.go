@@ -74,6 +74,8 @@ func (g *TaskGroup) level3Feature() string {
 	switch {
 	case g.Pod:
 		return "pod"
+	case g.FailurePolicy != nil:
+		return "failure_policy"
 	case g.updateStrategy() != "":
 		return "strategy in an update block"
 	case slices.ContainsFunc(g.Aliases, func(a Alias) bool { return a.Index != nil }):

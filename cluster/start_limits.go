@@ -1,5 +1,5 @@
 // This file has the rules of the group settings that limit when allocations start: ordered, the
-// update strategy, parallelism, deadline, and the failure limit of pods.
+// update strategy, parallelism and deadline.
 
 package cluster
 
@@ -29,22 +29,6 @@ func (j *Job) GroupDeadline(g *TaskGroup) int64 {
 		return 0
 	}
 	return j.SubmitTime + min(int64(g.Deadline), math.MaxInt64-max(j.SubmitTime, 0))
-}
-
-// HasFailedAsWhole reports whether the pods of a batch job's group have together failed more often than its
-// reschedule policy allows. The others are then stopped, and no further ones start. allocs are the job's.
-func (j *Job) HasFailedAsWhole(g *TaskGroup, allocs []*Allocation) bool {
-	if !g.Pod || j.Type != JobTypeBatch || g.ReschedulePolicy == nil || g.ReschedulePolicy.Unlimited {
-		return false
-	}
-	failures := 0
-	for _, a := range allocs {
-		details := a.Details()
-		if a.TaskGroup == g.Name && a.Job.CreateIndex == j.CreateIndex && a.Job.Version == j.Version && details.NextAllocation.IsZero() {
-			failures += len(details.Reschedules) + boolToInt(a.ClientStatus == ClientFailed && !a.FailedByDisk() && !a.ServerTerminal())
-		}
-	}
-	return failures > g.ReschedulePolicy.Attempts
 }
 
 func (v *validator) updateStrategy(at Path, g *TaskGroup) {

@@ -227,6 +227,7 @@ func (v *validator) group(at Path, g *TaskGroup) {
 	v.maxRunDuration(at, g)
 	v.startLimits(at, g)
 	v.terminationLogs(at, g)
+	v.failurePolicy(at, g)
 	v.restart(at.Field("restart"), &g.RestartPolicy, true)
 	v.reschedule(at.Field("reschedule"), g.ReschedulePolicy)
 	v.migrate(at.Field("migrate"), g.Migrate)

@@ -102,7 +102,7 @@ func (p *planner) stopAfterFailures(w *groupState) {
 	for i := range w.slots {
 		s := &w.slots[i]
 		if s.open = false; s.alloc != nil && p.live(s.alloc) {
-			p.stop(s.alloc, "the group has failed too often")
+			p.stop(s.alloc, "the group has failed")
 			s.alloc = nil
 		}
 	}

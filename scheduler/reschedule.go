@@ -78,7 +78,7 @@ func (p *planner) reschedule(a *cluster.Allocation, policy *cluster.ReschedulePo
 	failed := time.Unix(0, min(a.ModifyTime, p.in.Now.UnixNano())) // the leader's clock may have been ahead
 	details := a.Details()
 	delay, again := nextDelay(policy, failed, details.Reschedules)
-	if !again {
+	if !again || a.FailureAction() == cluster.FailureFailIndex {
 		return rescheduleNever, time.Time{}, 0
 	}
 	if id := details.FollowupEvalID; !id.IsZero() {

@@ -82,6 +82,26 @@ func TestPodAnnotationsChangeInPlace(t *testing.T) {
 	}
 }
 
+func TestFailurePolicies(t *testing.T) {
+	job := func(spec string) string {
+		return workloadWith(Job, "once", "completionMode: Indexed, completions: 3, "+spec+",", "restartPolicy: Never,", "")
+	}
+	rule := func(text string) string { return "podFailurePolicy: {rules: [" + text + "]}" }
+	const exits = "onExitCodes: {containerName: main, operator: NotIn, values: [3, 4]}"
+	play(t, []scenario{
+		{name: "per index", manifests: job("backoffLimitPerIndex: 2, maxFailedIndexes: 0"), offline: true,
+			want: want("failure_policy { per_index = true max_failed_indexes = 0 }", "reschedule { attempts = 2")},
+		{name: "exit codes", manifests: job(rule("{action: FailJob, " + exits + "}")), offline: true,
+			want: want(`rule { action = "fail_group" task = "main" exit_codes = [3, 4] invert = true }`, "!per_index")},
+		{name: "version 0.4.0", manifests: job("backoffLimitPerIndex: 2, " + rule("{action: FailIndex, "+exits+"}")), want: want("!failure_policy", "attempts = 6")},
+		{name: "disruptions are ignored anyway", manifests: job(rule("{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}")), offline: true, want: want("!failure_policy")},
+		{name: "other conditions", manifests: job(rule("{action: FailJob, onPodConditions: [{type: ConfigIssue}]}")), want: want("warning …no conditions")},
+		{name: "ignored exit codes", manifests: job(rule("{action: Ignore, " + exits + "}")), want: want("warning …always counts")},
+		{name: "FailIndex alone", manifests: job(rule("{action: FailIndex, " + exits + "}")), want: want("invalid …needs backoffLimitPerIndex")},
+		{name: "maxFailedIndexes alone", manifests: job("maxFailedIndexes: 1"), want: want("invalid …needs backoffLimitPerIndex")},
+	})
+}
+
 func TestReloaderReplacesPodsButNotAfterAnUpgradeAlone(t *testing.T) {
 	for _, c := range []struct {
 		annotation                string

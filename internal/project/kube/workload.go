@@ -312,9 +312,8 @@ func (b *jobBuilder) batch() {
 	if b.object.Kind == Job && !b.object.IsHook() {
 		b.spec.get("ttlSecondsAfterFinished").noEffect("a finished Job stays until `kube delete` or `kube apply --prune` removes it")
 	}
-	for _, key := range []string{"podFailurePolicy", "successPolicy", "backoffLimitPerIndex", "maxFailedIndexes"} {
-		b.spec.get(key).noEffect("every failure counts toward backoffLimit, and all pods must succeed")
-	}
+	b.spec.get("successPolicy").noEffect("all pods must succeed")
+	b.failurePolicy()
 	parallelism := b.spec.get("parallelism").intIn(1, 0, maxReplicas)
 	b.count = b.spec.get("completions").intIn(parallelism, 0, maxReplicas)
 	if b.spec.get("suspend").bool() || parallelism == 0 {
@@ -335,7 +334,12 @@ func (b *jobBuilder) batch() {
 	}
 }
 
-func (b *jobBuilder) backoffLimit() int { return min(b.spec.get("backoffLimit").int(6), 10_000) }
+func (b *jobBuilder) backoffLimit() int {
+	if f := b.spec.get("backoffLimitPerIndex"); f.exists() && b.podRules {
+		return min(f.int(0), 10_000)
+	}
+	return min(b.spec.get("backoffLimit").int(6), 10_000)
+}
 
 // The delay before a Job's next pod doubles between these values.
 const backoffDelay, maxBackoffDelay = 10 * time.Second, 10 * time.Minute
