@@ -59,19 +59,20 @@ type Networks struct {
 	forwardingReady bool // IP forwarding is set up
 	changedSysctls  []sysctl
 	// an IPv6 forwarding sysctl that is polled to detect a reset of all; "" if none
-	sentinelSysctl  string
-	isolatedLinks   map[elementKey]elementValue // interfaces between which the NAT table blocks forwarding
-	nat             natTable
-	nftablesErr     error           // why the kernel cannot hold our tables; nil if it can
-	pendingFlush    []networkRecord // added or removed networks that may have stale conntrack entries
-	portProxies     map[proxySocket]*portProxy
-	runningProxies  map[*portProxy]bool // all kinds, including closed listeners with open connections
-	listenPending   bool                // a listener is missing because its port is in use
-	stopped         bool                // Run has returned; no proxies are opened
-	exposeServers   map[exposedPort]*exposeServer
-	exposeWarned    map[exposedPort]bool // ports already logged as in use
-	upstreamProxies map[upstreamKey]*portProxy
-	handle          *netlink.Handle // nil before the first use
+	sentinelSysctl        string
+	isolatedLinks         map[elementKey]elementValue // interfaces between which the NAT table blocks forwarding
+	nat                   natTable
+	nftablesErr           error           // why the kernel cannot hold our tables; nil if it can
+	hashProbed, lacksHash bool            // see canStickLocked
+	pendingFlush          []networkRecord // added or removed networks that may have stale conntrack entries
+	portProxies           map[proxySocket]*portProxy
+	runningProxies        map[*portProxy]bool // all kinds, including closed listeners with open connections
+	listenPending         bool                // a listener is missing because its port is in use
+	stopped               bool                // Run has returned; no proxies are opened
+	exposeServers         map[exposedPort]*exposeServer
+	exposeWarned          map[exposedPort]bool // ports already logged as in use
+	upstreamProxies       map[upstreamKey]*portProxy
+	handle                *netlink.Handle // nil before the first use
 
 	services       serviceTable
 	wantedServices []ServiceVIP   // nil until SetServices is first called

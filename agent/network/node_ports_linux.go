@@ -45,7 +45,11 @@ type nodePortTable struct {
 func (n *Networks) SetNodePorts(ports []NodePort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.nodePorts.wanted = append([]NodePort{}, ports...)
+	if n.nodePorts.wanted = append([]NodePort{}, ports...); anySticky(ports) && !n.canStickLocked() {
+		for i := range ports {
+			n.nodePorts.wanted[i].Sticky = false
+		}
+	}
 	if err := n.syncNodePortsLocked(); err != nil {
 		n.config.Log.Warn("cannot update node ports; the previous backends stay in effect", "err", err)
 		wakeup.Send(n.reconcileCh)

@@ -71,6 +71,30 @@ func TestNodePortLeadsToLocalAndRemoteBackends(t *testing.T) {
 	}
 }
 
+func TestStickyPortsNeedNoHashToWork(t *testing.T) {
+	host := newTestHost(t)
+	host.run()
+	_, member := host.join()
+	host.serveName(member.Namespace, "one", 80)
+	host.mu.Lock()
+	host.hashProbed, host.lacksHash = true, true
+	host.mu.Unlock()
+	vip, port, backend := netip.MustParseAddr("169.254.64.9"), cluster.TransportPort{Port: 30080}, addrPort(member.Addresses[0], 80)
+	host.SetServices([]ServiceVIP{{Address: vip, Mapped: map[cluster.TransportPort][]netip.AddrPort{port: {backend}}, Sticky: []cluster.TransportPort{port}}})
+	host.SetNodePorts([]NodePort{{port, []NodePortBackend{{AddrPort: backend}}, true}})
+	_, caller := host.join()
+	for _, address := range []netip.Addr{vip, node4} {
+		if got := host.query(caller.Namespace, "tcp", address, port.Port); !strings.HasPrefix(got, "one ") {
+			t.Errorf("%s responds with %q", address, got)
+		}
+	}
+	host.mu.Lock()
+	defer host.mu.Unlock()
+	if host.services.sticky || anySticky(host.nodePorts.ports) {
+		t.Error("a table has the rules that need the module")
+	}
+}
+
 func TestStickyPortsKeepEachClientOnOneBackend(t *testing.T) {
 	host := newTestHost(t)
 	host.run()

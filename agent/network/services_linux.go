@@ -59,7 +59,14 @@ func (n *Networks) syncServicesLocked() error {
 		s.allPorts, s.written = true, nil
 	}
 	if !s.sticky && slices.ContainsFunc(n.wantedServices, func(v ServiceVIP) bool { return len(v.Sticky) > 0 }) {
-		s.sticky, s.written = true, nil
+		if n.canStickLocked() {
+			s.sticky, s.written = true, nil
+		} else {
+			n.wantedServices = slices.Clone(n.wantedServices)
+			for i := range n.wantedServices {
+				n.wantedServices[i].Sticky = nil
+			}
+		}
 	}
 	changed := diffServices(s.written, n.wantedServices)
 	for _, c := range changed {
