@@ -120,6 +120,8 @@ func (e *Engine) observePods(ctx context.Context, j *startingJob, s *rollout.Sta
 	all := len(current) >= wanted
 	progress := Progress{Started: all, Healthy: all && !rollout.HasCrashLoop(current, time.Now()), Completed: all}
 	j.crashLoop = ""
+	unfinished := slices.ContainsFunc(current, func(a api.AllocListStub) bool { return !a.ClientStatus.Terminal() }) ||
+		slices.ContainsFunc(s.Evals, func(e *cluster.Evaluation) bool { return !e.Done() })
 	for _, a := range current {
 		g := j.job.Group(a.TaskGroup)
 		if g == nil { // an earlier version had it
@@ -132,7 +134,8 @@ func (e *Engine) observePods(ctx context.Context, j *startingJob, s *rollout.Sta
 		progress.Started = progress.Started && (pod.Status == PodRunning || pod.Status == PodCompleted)
 		progress.Completed = progress.Completed && pod.Status == PodCompleted
 		progress.Healthy = progress.Healthy && (pod.Status == PodCompleted || pod.IsReady() && j.pods == project.PodsReady)
-		if pod.Status == PodFailed && a.FollowupEvalID.IsZero() && !s.HasEval(cluster.EvalPending) {
+		othersContinue := g.FailurePolicy != nil && g.FailurePolicy.PerIndex && unfinished
+		if pod.Status == PodFailed && a.FollowupEvalID.IsZero() && !s.HasEval(cluster.EvalPending) && !othersContinue {
 			progress.Failure = "a pod has failed: " + cmp.Or(a.ClientDescription, "see its logs")
 		}
 		seen := pod.Restarts - j.restarts[service][a.ID]
