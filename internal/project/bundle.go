@@ -115,8 +115,9 @@ type Job struct {
 	// allows them, or 0. ImageVolumes are the VOLUME paths that it does not keep until then.
 	OptionalLevel int
 	ImageVolumes  []string
-	// CanBackOff means that the job's restart blocks get an exponential backoff if Record.Backoff lists it.
-	CanBackOff bool
+	// UsesLevel3 means that the job gets further settings if Record.Level3 lists it: the backoff of its
+	// restarts and, for a Kubernetes workload, the rules of pods.
+	UsesLevel3 bool
 
 	// Pods, if it is set, makes the job one service, whose only name is its ID. Its allocations are then
 	// assessed as a whole, and Images replaces Bundle.Images.

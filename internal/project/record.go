@@ -50,8 +50,8 @@ type Record struct {
 	// FeatureLevels has, by job ID, the feature level up to which a job gets the settings that it could
 	// also run without; see Job.OptionalLevel. An entry stays while the job may have anonymous volumes.
 	FeatureLevels map[string]int `json:",omitempty"`
-	// Backoff lists the jobs whose restarts back off; see Job.CanBackOff.
-	Backoff []string `json:",omitempty"`
+	// Level3 lists the jobs that get their optional settings of feature level 3; see Job.UsesLevel3.
+	Level3 []string `json:",omitempty"`
 	// LANAddresses has the macvlan addresses that were taken from a range, by NETWORK/SERVICE.
 	LANAddresses map[string]string `json:",omitempty"`
 	// EngineVolumes lists the Bundle.NativeVolumes that deployed jobs have in Docker Engine, and keep there.
@@ -210,15 +210,15 @@ func (r *Record) ForgetJob(id string) {
 	delete(r.Stops, id)
 	delete(r.Routes, id)
 	r.WithSecrets, r.NoAutoRevert = without(r.WithSecrets, id), without(r.NoAutoRevert, id)
-	r.SetBackoff(id, false)
+	r.SetLevel3(id, false)
 }
 
-// SetBackoff adds the job to Backoff, or removes it.
-func (r *Record) SetBackoff(id string, listed bool) {
+// SetLevel3 adds the job to Level3, or removes it.
+func (r *Record) SetLevel3(id string, listed bool) {
 	if !listed {
-		r.Backoff = without(r.Backoff, id)
-	} else if !slices.Contains(r.Backoff, id) {
-		r.Backoff = append(r.Backoff, id)
+		r.Level3 = without(r.Level3, id)
+	} else if !slices.Contains(r.Level3, id) {
+		r.Level3 = append(r.Level3, id)
 	}
 }
 
@@ -270,7 +270,7 @@ func (r Record) Clone() Record {
 	r.Dependencies, r.BuildInputs = cloneMap(r.Dependencies), cloneMap(r.BuildInputs)
 	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
 	r.FeatureLevels, r.LANAddresses = cloneMap(r.FeatureLevels), cloneMap(r.LANAddresses)
-	r.Routes, r.Backoff = cloneMap(r.Routes), slices.Clone(r.Backoff)
+	r.Routes, r.Level3 = cloneMap(r.Routes), slices.Clone(r.Level3)
 	r.HighestSecretVersions, r.Stops, r.NoAutoRevert = cloneMap(r.HighestSecretVersions), cloneMap(r.Stops), slices.Clone(r.NoAutoRevert)
 	return r
 }

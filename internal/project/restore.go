@@ -140,7 +140,7 @@ func (r *Record) RestoreJob(target, current *cluster.Job, stored map[string]stri
 		r.SecretVersions[id] = version
 	}
 	if backsOff(target) != backsOff(current) {
-		r.SetBackoff(id, backsOff(target))
+		r.SetLevel3(id, backsOff(target))
 	}
 	currentLevel, _ := current.FeatureLevel()
 	if level, _ := target.FeatureLevel(); level < min(currentLevel, r.FeatureLevels[id]) {

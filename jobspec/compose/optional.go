@@ -21,8 +21,8 @@ func (b *jobBuilder) hasOptionalSettings() bool {
 
 // hasBackoff reports whether the job gets the restart backoff that it has a use for.
 func (b *jobBuilder) hasBackoff() bool {
-	b.job.CanBackOff = true
-	return slices.Contains(b.Record.Backoff, b.job.ID)
+	b.job.UsesLevel3 = true
+	return slices.Contains(b.Record.Level3, b.job.ID)
 }
 
 // imageVolumes keeps the image's VOLUME paths that no mount takes care of. mounts has the targets, and

@@ -32,10 +32,10 @@ func TestRestartsBackOffIfTheRecordAllows(t *testing.T) {
 	} {
 		in := newInput(t, `services: {s: {image: db, `+keys+`}}`)
 		r := Translate(in)
-		if expect(t, describe(t, r), `!max_delay`); r.Job("s").CanBackOff != want {
-			t.Errorf("%s: CanBackOff is not %t", keys, want)
+		if expect(t, describe(t, r), `!max_delay`); r.Job("s").UsesLevel3 != want {
+			t.Errorf("%s: UsesLevel3 is not %t", keys, want)
 		}
-		if in.Record.Backoff = []string{"p-s"}; want {
+		if in.Record.Level3 = []string{"p-s"}; want {
 			expect(t, describe(t, Translate(in)), `max_delay = "1m"`, `reset_after = "10s"`)
 		} else {
 			expect(t, describe(t, Translate(in)), `!max_delay`)

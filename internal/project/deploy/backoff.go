@@ -1,5 +1,4 @@
-// This file gives services and pods their restart backoff (CrashLoopBackOff), and keeps it from delaying
-// a deployment.
+// This file keeps the restart backoff (CrashLoopBackOff) of services and pods from delaying a deployment.
 
 package deploy
 
@@ -9,57 +8,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 )
-
-// backoffLevel is the feature level of max_delay in a restart block.
-const backoffLevel = 3
-
-// addBackoff gives the backoff to the jobs that get new containers anyway, if the cluster supports it. A
-// deployment without changes thus submits nothing after an upgrade.
-func (p *planner) addBackoff(ctx context.Context) error {
-	for i, j := range p.selected {
-		step := p.plan.Jobs[i]
-		submitted := startsContainers(step) || step.IsTemplate && step.Action != project.ActionNone
-		if !j.CanBackOff || j.oneOff || !submitted {
-			continue
-		}
-		features, err := p.jobFeatures(ctx)
-		if err != nil {
-			return err
-		}
-		if features.Level >= backoffLevel {
-			p.plan.Record.SetBackoff(j.ID, true)
-		}
-	}
-	return nil
-}
-
-// removeUnsupportedBackoff lets jobs be placed on an older node that has joined since they got their
-// backoff. That updates them in place. A job that has completed keeps it, or it would run again.
-func (p *planner) removeUnsupportedBackoff(ctx context.Context) error {
-	for _, j := range p.selected {
-		old := p.jobs[j.ID]
-		if !slices.Contains(p.plan.Record.Backoff, j.ID) || !old.Stop && old.Status != "" && mayComplete(j.spec) {
-			continue
-		}
-		features, err := p.jobFeatures(ctx)
-		if err != nil {
-			return err
-		}
-		if features.Level > 0 && features.Level < backoffLevel { // 0 if the token may not read it
-			p.plan.Record.SetBackoff(j.ID, false)
-		}
-	}
-	return nil
-}
-
-func mayComplete(job *cluster.Job) bool {
-	return job.IsBatch() || slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool {
-		return slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return t.MayComplete() })
-	})
-}
 
 // longBackoff is the restart delay from which a deployment does not wait for the next attempt.
 const longBackoff = 15 * time.Second

@@ -64,13 +64,13 @@ func TestBackoffComesWithNewContainersInAnUpgradedCluster(t *testing.T) {
 
 func TestDownRemovesBackoffFromTheRecord(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
-		if plan, _ := f.planWith("restart: always"); !slices.Equal(plan.Record.Backoff, []string{"shop-db"}) {
-			t.Fatalf("the record lists %q, want shop-db", plan.Record.Backoff)
+		if plan, _ := f.planWith("restart: always"); !slices.Equal(plan.Record.Level3, []string{"shop-db"}) {
+			t.Fatalf("the record lists %q, want shop-db", plan.Record.Level3)
 		}
 		f.must(f.newRun().up())
 		f.must(f.newRun().down(DownRequest{}))
-		if plan, _ := f.planWith(""); len(plan.Record.Backoff) > 0 {
-			t.Errorf("after down, the record lists %q", plan.Record.Backoff)
+		if plan, _ := f.planWith(""); len(plan.Record.Level3) > 0 {
+			t.Errorf("after down, the record lists %q", plan.Record.Level3)
 		}
 	})
 }

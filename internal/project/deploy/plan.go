@@ -76,7 +76,7 @@ func (p *planner) readCluster(ctx context.Context) error {
 // replaces the record with the translation's, so the steps before it must not change the record.
 func (p *planner) decideStorage(ctx context.Context) error {
 	return runSteps(ctx, p.checkOwnership, p.checkStorage, p.planSharing, p.planOrphans,
-		p.adoptPaths, p.planDirectories, p.inspectDocker, p.planMemoryLimits, p.removeUnsupportedBackoff)
+		p.adoptPaths, p.planDirectories, p.inspectDocker, p.planMemoryLimits, p.removeUnsupportedLevel3)
 }
 
 // decideNodes chooses the nodes for new volumes and host paths. Its dry runs require the jobs' final
@@ -110,7 +110,7 @@ func (e *Engine) replanJobs(ctx context.Context, in Input, plan *project.Plan) (
 	}
 	plan.Record.Revisions, plan.Record.SecretVersions = maps.Clone(e.record.Revisions), maps.Clone(e.record.SecretVersions)
 	plan.Record.HighestSecretVersions, plan.Record.NoAutoRevert = maps.Clone(e.record.HighestSecretVersions), slices.Clone(e.record.NoAutoRevert)
-	plan.Record.Backoff = slices.DeleteFunc(plan.Record.Backoff, func(id string) bool { return !slices.Contains(e.record.Backoff, id) })
+	plan.Record.Level3 = slices.DeleteFunc(plan.Record.Level3, func(id string) bool { return !slices.Contains(e.record.Level3, id) })
 	return p.planJobs(ctx)
 }
 

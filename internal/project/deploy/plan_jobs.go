@@ -26,7 +26,7 @@ func (p *planner) planJobs(ctx context.Context) error {
 
 // decideActions decides which jobs are submitted, and with which revisions and optional settings.
 func (p *planner) decideActions(ctx context.Context) error {
-	return runSteps(ctx, p.chooseActions, p.planFeatureLevels, p.addBackoff)
+	return runSteps(ctx, p.chooseActions, p.planFeatureLevels, p.addLevel3)
 }
 
 // finishJobs requires the jobs as they will be submitted.

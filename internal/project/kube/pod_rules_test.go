@@ -67,7 +67,7 @@ func TestPodAnnotationsChangeInPlace(t *testing.T) {
 			"volumes: [{name: v, downwardAPI: {items: [{path: a, fieldRef: {fieldPath: metadata.annotations}}]}}]}"))
 		return (&Source{Namespace: "default", Objects: Merge(nil, objects, MergeOptions{Project: "shop"}).Objects}).Run(record).Bundle().Jobs[0]
 	}
-	current := project.Record{Backoff: []string{"p"}}
+	current := project.Record{Level3: []string{"p"}}
 	before, after := translate("one", current), translate("two", current)
 	if string(before.HCL) != string(after.HCL) || len(after.Items) != 1 {
 		t.Fatalf("the job changes, or has %d items:\n%s", len(after.Items), after.HCL)
@@ -118,7 +118,7 @@ func TestReloaderReplacesPodsButNotAfterAnUpgradeAlone(t *testing.T) {
 		objects = Merge(nil, objects, MergeOptions{Project: "shop"}).Objects
 		var record project.Record
 		if c.listed {
-			record.Backoff = []string{"web"}
+			record.Level3 = []string{"web"}
 		}
 		if c.changing {
 			objects[1].Affects = []string{"web"}

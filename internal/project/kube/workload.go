@@ -101,7 +101,7 @@ func (t *translator) translateWorkload(w *workload) {
 		b.jobMeta[project.MetaRevision] = strconv.Itoa(revision)
 	}
 	b.group = new(hclblock.Block).Block("group", o.JobID)
-	b.job.CanBackOff, b.podRules = true, t.Offline || slices.Contains(t.record.Backoff, o.JobID)
+	b.job.UsesLevel3, b.podRules = true, t.Offline || slices.Contains(t.record.Level3, o.JobID)
 	b.group.Set("pod", b.podRules)
 	b.use(o.Ref)
 	b.annotations()

@@ -77,7 +77,7 @@ func TestPodsBackOffIfTheRecordAllows(t *testing.T) {
 	objects, _ := load(t, web("", ""))
 	source := &Source{Namespace: "default", Objects: Merge(nil, objects, MergeOptions{Project: "shop"}).Objects}
 	for listed, want := range map[string][3]time.Duration{"other": {3 * time.Second}, "web": {5 * time.Second, 5 * time.Minute, 10 * time.Minute}} {
-		j := source.Run(project.Record{Backoff: []string{listed}}).Bundle().Jobs[0]
+		j := source.Run(project.Record{Level3: []string{listed}}).Bundle().Jobs[0]
 		job, err := parseJob(j)
 		if err == nil {
 			err = job.Validate().Err()
@@ -85,8 +85,8 @@ func TestPodsBackOffIfTheRecordAllows(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p := job.TaskGroups[0].Tasks[0].RestartPolicy; !j.CanBackOff || [3]time.Duration{p.Delay, p.MaxDelay, p.ResetAfter} != want {
-			t.Errorf("with %s listed: CanBackOff = %t and the policy is %+v, want true and the delays %v", listed, j.CanBackOff, p, want)
+		if p := job.TaskGroups[0].Tasks[0].RestartPolicy; !j.UsesLevel3 || [3]time.Duration{p.Delay, p.MaxDelay, p.ResetAfter} != want {
+			t.Errorf("with %s listed: UsesLevel3 = %t and the policy is %+v, want true and the delays %v", listed, j.UsesLevel3, p, want)
 		}
 	}
 }
