@@ -105,12 +105,14 @@ func (p *planner) resolveOutgoing(s *slot) {
 func (p *planner) decidePrestaged(w *groupState, s *slot) bool {
 	old, next := s.outgoing, s.alloc
 	switch {
-	case w.phase == phaseFailed || p.drainingNode(next) != nil || !p.reachable(next):
+	case w.phase == phaseFailed || p.drainingNode(next) != nil || !p.reachable(next) || p.yieldsToUnready(w, old):
 		why := "the deployment failed before it started"
 		if n := p.drainingNode(next); n != nil {
 			why = drainReason(n)
 		} else if !p.reachable(next) {
 			why = "its node is unreachable"
+		} else if w.phase != phaseFailed {
+			why = "an allocation that is not ready is updated first"
 		}
 		p.stop(next, why)
 		s.alloc, s.outgoing = old, nil

@@ -40,11 +40,25 @@ func (p *planner) costsAvailability(w *groupState, old *cluster.Allocation) bool
 	})
 }
 
-// allPrestagedAreReady is false while a group with the strategy recreate prepares a replacement. No new
-// allocation can start before that one does, so stopping an old one would only lengthen the downtime.
+// awaitsReplacement reports whether the slot runs an old version, and has no replacement yet.
+func (p *planner) awaitsReplacement(s slot) bool {
+	a := s.alloc
+	return s.outgoing == nil && a != nil && p.live(a) && !p.current(a) && !p.unknown(a) && !p.updatable(a)
+}
+
+// yieldsToUnready reports whether the prepared replacement of old must make way for that of a member that is
+// not ready. They would otherwise wait for each other.
+func (p *planner) yieldsToUnready(w *groupState, old *cluster.Allocation) bool {
+	return p.costsAvailability(w, old) && slices.ContainsFunc(w.slots, func(s slot) bool {
+		return p.awaitsReplacement(s) && p.reachable(s.alloc) && !p.isReady(s.alloc)
+	})
+}
+
+// allPrestagedAreReady is false while a group with the strategy recreate prepares a replacement, or has no node
+// for one. No new allocation can start before that one does, so stopping an old one would only lengthen the downtime.
 func (p *planner) allPrestagedAreReady(w *groupState) bool {
 	return !w.group.Recreates() || !slices.ContainsFunc(w.slots, func(s slot) bool {
-		return p.failedReplacement(s.alloc) != nil || s.outgoing != nil && p.live(s.outgoing) && !s.alloc.Ready()
+		return p.awaitsReplacement(s) || p.failedReplacement(s.alloc) != nil || s.outgoing != nil && p.live(s.outgoing) && !s.alloc.Ready()
 	})
 }
 
