@@ -326,3 +326,16 @@ func TestPartlyRolledBackSyncRestoresItsOtherWorkloads(t *testing.T) {
 	p.expect("", "GET /v1/var/kube/deployment/web", "", 200, "release-1")
 	p.expect("", "GET /v1/var/kube/deployment/db", "", 200, "release-2")
 }
+
+func TestRollbackKeepsTheHeadersOfAnAuthentication(t *testing.T) {
+	const annotations = "web, annotations: {nginx.ingress.kubernetes.io/auth-url: 'https://auth.example.org/', nginx.ingress.kubernetes.io/auth-proxy-set-headers: headers}"
+	release := func(n int) []string {
+		return []string{kubeDeployment("web", n, 1, ""), shopRelease(n)[2], kubeObject("v1", "ConfigMap", "headers", fmt.Sprintf("data: {X-Required-Group: group-%d}", n)),
+			kubeObject("networking.k8s.io/v1", "Ingress", annotations, "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}")}
+	}
+	p := newKubeProject(t)
+	p.deploy(release(1)...)
+	p.deploy(release(2)...)
+	p.expect("", "PUT /v1/project/shop/rollback", "", 200, `"Jobs":["web"]`)
+	p.expectLasting("release-1", "group-2", "!group-1")
+}

@@ -155,13 +155,15 @@ func (p *rollbackPlanner) restoreWorkload(ctx context.Context, id string) error 
 }
 
 // restoreConfigMaps restores the project's ConfigMaps that an earlier template needs: those that were pruned,
-// and those whose content is a part of its job, such as environment variables. Others stay current.
+// and those whose content is a part of its job, such as environment variables. Others stay current, and so do
+// those that a route's protection needs.
 func (p *rollbackPlanner) restoreConfigMaps(ctx context.Context) error {
-	users := p.n.source.Run(project.Record{}).Users
+	result := p.n.source.Run(project.Record{})
+	users := result.Users
 	for _, ref := range slices.SortedFunc(maps.Keys(users), kube.Ref.Compare) {
 		i := slices.IndexFunc(users[ref], func(id string) bool { return p.indexes[id] != 0 })
 		current := p.n.object(ref)
-		if ref.Kind != kube.ConfigMap || i < 0 || current != nil && (p.TemplateOnly || current.Project != p.Project) {
+		if ref.Kind != kube.ConfigMap || i < 0 || len(result.RouteUsers[ref]) > 0 || current != nil && (p.TemplateOnly || current.Project != p.Project) {
 			continue
 		}
 		id := users[ref][i]
