@@ -182,7 +182,7 @@ func (t *translator) readNginxAuth(r *route, a nginxAuth) {
 	if strings.TrimSpace(a.annotations["auth-type"].node.Str()) == "basic" {
 		t.readNginxBasicAuth(r, a)
 	}
-	if a.annotations["auth-url"].exists() {
+	if a.annotations["auth-url"].isSet() {
 		t.readNginxExternalAuth(r, a)
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.annotations)) {
@@ -237,6 +237,8 @@ func (t *translator) readNginxExternalAuth(r *route, a nginxAuth) {
 		r.deny(address, "%v: correct it", err)
 	} else if u.Host != "" && t.isAuthService(r, address, url.URL{Scheme: u.Scheme, Host: u.Host}) {
 		m["authrequest.network"] = network
+	} else if u.Host == "" && !hasOnlyExactHosts(a.root) {
+		address.warn("a rule has no exact host, so a client can choose which host's route authenticates it: put a fixed host in the URL")
 	}
 	t.needNewIngress(r, address)
 	if f, method := a.take("auth-method"); method != "" {
@@ -278,6 +280,16 @@ func (t *translator) readNginxExternalAuth(r *route, a nginxAuth) {
 		return strings.HasPrefix(name, "auth-cache-") || strings.HasPrefix(name, "auth-keepalive")
 	})
 	r.middlewares = append(slices.Clone(r.middlewares), m)
+}
+
+func hasOnlyExactHosts(ingress field) bool {
+	rules := ingress.node.All("spec", "rules")
+	for _, rule := range rules {
+		if host := rule.Str("host"); host == "" || strings.HasPrefix(host, "*") {
+			return false
+		}
+	}
+	return len(rules) > 0
 }
 
 // signinURL adds the parameter with the requested URL, unless the sign-in URL has it.

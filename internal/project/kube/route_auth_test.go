@@ -119,6 +119,8 @@ func TestExternalAuthentication(t *testing.T) {
 		{name: "no ConfigMap", manifests: nginxIngress(external, "auth-proxy-set-headers: h"), want: deniedFor("configmap/h does not exist")},
 		{name: "unknown variable", manifests: nginxIngress(external, "auth-signin: 'https://a.test/$cookie_a'"), want: deniedFor("the variable $cookie_a")},
 		{name: "the client chooses the server", manifests: nginxIngress("auth-url: 'https://auth.$host/'"), want: deniedFor("the URL's host")},
+		{name: "the client chooses the host", manifests: strings.Replace(nginxIngress("auth-url: 'https://$host/auth'"), "a.test", "*.a.test", 1), want: want("warning …no exact host", "authrequest.address")},
+		{name: "an empty auth-url", manifests: nginxIngress("auth-url: ''"), want: want("!authrequest", "!0.0.0.0/32")},
 		{name: "a pod's name", manifests: nginxIngress("auth-url: 'http://a-0.a.sso.svc/'"), want: deniedFor("is not a Service")},
 		{name: "ExternalName", manifests: nginxIngress("auth-url: 'http://x/'") + obj(Service, "x", "spec: {type: ExternalName, externalName: x.example.org}"), want: append(deniedFor("use x.example.org in the URL"), "warning …service/x: spec.type")},
 		{name: "no Service", manifests: nginxIngress("auth-url: 'http://auth/'"), want: want("warning …no Service \"auth\"", "network=kube")},

@@ -126,7 +126,7 @@ func rolloutStatus(s *session, workloads []*kubedeploy.Workload) error {
 	}
 	for _, w := range workloads {
 		if w.Job.Stop {
-			return cluster.Errorf(cluster.CodeRejected, "%s is stopped: apply it, or run `%s`", w.Ref, s.JobCommand("start", w.Job.Key()))
+			return cluster.Errorf(cluster.CodeRejected, "%s is stopped: apply it first", w.Ref)
 		}
 		if !s.Bool("watch") {
 			ready := w.Count(func(p kubedeploy.Pod) bool { return p.IsReady() && p.Alloc.JobVersion == w.Job.Version })

@@ -46,7 +46,7 @@ func (d *Deployer) planUpdate(ctx context.Context, workloads []*Workload, jobs p
 		case n.object(w.Ref) == nil || !exists:
 			return nil, cluster.Errorf(cluster.CodeNotFound, "the manifest of %s is not stored, or the token may not read it: apply it first", w.Ref)
 		case job.Stop:
-			return nil, cluster.Errorf(cluster.CodeRejected, "%s is stopped: apply it, or run `cluster job start -namespace %s %s`", w.Ref, namespace, job.ID)
+			return nil, cluster.Errorf(cluster.CodeRejected, "%s is stopped: apply it first", w.Ref)
 		}
 		edit(n, n.object(w.Ref))
 	}
