@@ -106,7 +106,7 @@ func (b *jobBuilder) network(containers []field) {
 	dns := n.OptionalBlock("dns").Set("searches", config.get("searches").strs()).Set("options", options)
 	if servers := config.get("nameservers"); dnsPolicy == "None" {
 		if dns.Set("servers", servers.strs()); !servers.isSet() {
-			servers.fail("dnsPolicy None needs at least one name server")
+			servers.fail("dnsPolicy None needs at least one DNS server")
 		}
 	} else {
 		servers.noEffect("set dnsPolicy to None to resolve external names with these servers")

@@ -23,7 +23,7 @@ func TestPodRules(t *testing.T) {
 		{name: "jobs of version 0.4.0", manifests: recreate + workloadWith(StatefulSet, "db", "", "", "terminationMessagePath: /why") + workloadWith(Job, "once", "", "restartPolicy: Never,", ""),
 			want: want("!pod =", "!strategy", "!termination", "!exponential")},
 		{name: "dnsPolicy Default", manifests: web("dnsPolicy: Default,", ""), want: want("warning …dnsPolicy: has no effect")},
-		{name: "dnsPolicy None without servers", manifests: web("dnsPolicy: None,", ""), want: want("invalid …at least one name server")},
+		{name: "dnsPolicy None without servers", manifests: web("dnsPolicy: None,", ""), want: want("invalid …at least one DNS server")},
 		{name: "Multus", manifests: annotatedPods("k8s.v1.cni.cncf.io/networks: iot"), want: want("warning …cni.cncf.io…macvlan")},
 	})
 }
