@@ -259,10 +259,19 @@ func evictions(s *scenario) {
 
 func namespaceDeletion(s *scenario) {
 	namespace := object("v1", "Namespace", s.namespace)
-	s.apply(namespace, pod("inside", serving("v1")), service("inside", selects("inside")))
+	s.apply(namespace, pod("inside", serving("v1", "volumeMounts: [{name: v, mountPath: /v}]"),
+		"volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]"), service("inside", selects("inside")),
+		object("v1", "PersistentVolumeClaim", "data", "spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}"))
 	s.awaitEvents("inside v1 start", 1)
-	s.delete("namespace/" + s.namespace)
+	_, err := s.run("", "kube", "delete", "namespace", s.namespace)
+	s.expect("a deletion without a confirmation", err, `(?s).*pod/inside.*`)
+	s.expect("pods", s.pods("inside"), readyPods(1))
+	s.delete("-n", "default", "namespace", s.namespace)
+	s.expect("the claim's volume", s.cluster("volume", "list"), `(?s).*\bdata\b.*`)
 	s.apply(namespace)
-	s.check("namespace-pods", func() { s.awaitPods("inside", "") })
+	s.check("namespace-pods", func() {
+		s.awaitEvents("inside v1 stop", 1)
+		s.expect("pods", s.pods("inside"), "")
+	})
 	s.check("namespace-services", func() { s.expect("Services", s.cluster("kube", "get", "svc", "-o", "name"), "") })
 }

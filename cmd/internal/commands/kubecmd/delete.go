@@ -20,7 +20,8 @@ func kubeDelete(app *cli.App) *cli.Command {
 	return newCommand(app, cli.Spec{
 		Name: deleteCommandName, Short: "delete objects, and stop their pods", Args: "[KIND [NAME…] | KIND/NAME…]", MaxArgs: -1,
 		Long: "Volumes are kept unless you pass --volumes, so applying the manifests again finds their data.\n" +
-			"The Secrets of a chart are kept with them. A deleted pod of a workload is replaced.",
+			"The Secrets of a chart are kept with them. A deleted pod of a workload is replaced.\n" +
+			"Deleting a Namespace by name asks, and then deletes the objects of all projects in it.",
 		Example: "cluster kube delete -f k8s/\ncluster kube delete deploy/web svc/web\ncluster kube delete pod db-0\ncluster kube delete -p shop --volumes",
 		Flags: slices.Concat(fileFlags(), []cli.Flag{projectFlag("select the objects of the project `NAME`"), selectorFlag(),
 			&cli.BoolFlag{Name: "all", Usage: "select all objects of the given kinds"},
@@ -95,6 +96,12 @@ func (s *session) selections() (all []kubedeploy.Selection, pods []kubedeploy.Po
 	if len(f.refs)+len(f.selector) == 0 && name == "" && (!s.Bool("all") || len(f.kinds) == 0) {
 		return nil, nil, errors.New("select objects: give their names, -f, -p or -l, or a kind and --all")
 	}
+	for _, namespace := range f.wholeNamespaces() {
+		all = append(all, kubedeploy.WholeNamespace(namespace))
+	}
+	if len(all) > 0 {
+		return all, nil, nil
+	}
 	selection := kubedeploy.Selection{Named: f.refs, Matches: func(o *kube.Object) bool { return f.matches(o.Ref, o.Project, o.Labels()) }}
 	if selection.Namespace, err = s.namespace(); err != nil {
 		return nil, nil, err
@@ -113,6 +120,18 @@ func (s *session) selections() (all []kubedeploy.Selection, pods []kubedeploy.Po
 	return []kubedeploy.Selection{selection}, slices.DeleteFunc(pods, func(p kubedeploy.Pod) bool { return p.Alloc.ClientStatus.Terminal() }), nil
 }
 
+// wholeNamespaces returns the namespaces to empty, if the filter only names Namespaces. As in Kubernetes, the
+// default namespace cannot be among them.
+func (f filter) wholeNamespaces() (names []string) {
+	for _, ref := range f.refs {
+		if ref.Kind != kube.Namespace || ref.Name == cluster.DefaultNamespace || f.project != "" || len(f.selector) > 0 {
+			return nil
+		}
+		names = append(names, ref.Name)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
 // checkFound returns an error if a named object does not exist, or nothing is selected.
 func (s *session) checkFound(named []kube.Ref, pods []kubedeploy.Pod) error {
 	var found []kube.Ref
@@ -121,6 +140,9 @@ func (s *session) checkFound(named []kube.Ref, pods []kubedeploy.Pod) error {
 	}
 	hasVolumes := false
 	for _, n := range s.plan.Namespaces {
+		if n.Missing && len(s.plan.Namespaces) > 1 && s.NArg() > 0 { // only Namespaces can be named in several
+			return cluster.Errorf(cluster.CodeNotFound, "namespace %q not found: see `cluster kube get ns`", n.Name)
+		}
 		for _, c := range n.Changes {
 			found = append(found, c.Old.Ref)
 		}
@@ -138,7 +160,7 @@ func (s *session) checkFound(named []kube.Ref, pods []kubedeploy.Pod) error {
 		case ref.Kind == kube.Claim && !hasVolumes:
 			return cluster.Errorf(cluster.CodeNotFound, "%s does not exist, is in use, or has a volume that no project has created: see `cluster volume status`", ref)
 		case ref.Kind == kube.Namespace:
-			return cluster.Errorf(cluster.CodeRejected, "delete %s: delete its projects with -p, and then run `cluster namespace delete`", ref)
+			return cluster.Errorf(cluster.CodeRejected, "delete %s: name a Namespace without other objects, -p or -l; to empty the default one, delete its projects with -p", ref)
 		case !hasVolumes:
 			return errNotFound(ref, s.plan.Namespaces[0].Name)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli/clitest"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/internal/project/kube/manifest"
 	"github.com/cluster/cluster/server/api"
@@ -121,5 +122,23 @@ func TestMissingNamespaceIsPlanned(t *testing.T) {
 	s.Stdin = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}"
 	if out, status := s.Run("kube", "apply", "-n", "shop", "-f", "-", "--dry-run"); status != 0 || !strings.Contains(out, "configmap/a created") {
 		t.Errorf("got status %d and\n%s", status, out)
+	}
+}
+
+func TestOnlyNamedNamespacesAreEmptied(t *testing.T) {
+	shop, wiki := kube.Ref{Kind: kube.Namespace, Name: "shop"}, kube.Ref{Kind: kube.Namespace, Name: "wiki"}
+	for name, c := range map[string]struct {
+		filter filter
+		want   string
+	}{
+		"named":          {filter{refs: []kube.Ref{wiki, shop, wiki}}, "shop wiki"},
+		"by kind":        {filter{kinds: []kube.Kind{kube.Namespace}}, ""},
+		"of one project": {filter{refs: []kube.Ref{shop}, project: "app"}, ""},
+		"beside a Pod":   {filter{refs: []kube.Ref{shop, {Kind: kube.Pod, Name: "wiki"}}}, ""},
+		"default":        {filter{refs: []kube.Ref{{Kind: kube.Namespace, Name: "default"}}}, ""},
+	} {
+		if got := strings.Join(c.filter.wholeNamespaces(), " "); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
 	}
 }

@@ -35,7 +35,7 @@ func (s *session) printPlan(diffs bool) {
 				s.Out.Line("  Its data is kept: see `cluster kube get pvc`")
 			}
 			if c.New == nil && c.Old.Kind == kube.Namespace {
-				s.Out.Line("  The namespace and its other objects stay: see `cluster namespace delete`")
+				s.Out.Line("  The cluster keeps the namespace, with its settings and other jobs: see `cluster namespace delete`")
 			}
 		}
 		if diffs || s.Command.Name != deleteCommandName { // a deletion is printed when it is done

@@ -27,6 +27,28 @@ type Selection struct {
 	Project string
 	// AllClaims also selects the volumes that are left of deleted claims and StatefulSets.
 	AllClaims bool
+
+	whole bool // see WholeNamespace
+}
+
+// WholeNamespace selects the objects of all projects in a namespace. A plan asks before it deletes them.
+func WholeNamespace(name string) Selection {
+	return Selection{Namespace: name, Matches: func(*kube.Object) bool { return true }, AllClaims: true, whole: true}
+}
+
+// confirmations returns the question before a whole namespace loses its objects.
+func (s Selection) confirmations(deleted []*kube.Object) []project.Confirmation {
+	var names []string
+	for _, o := range deleted {
+		if o.Kind != kube.Namespace {
+			names = append(names, o.Ref.String())
+		}
+	}
+	if !s.whole || len(names) == 0 {
+		return nil
+	}
+	return []project.Confirmation{{Kind: project.ConfirmRemoveAll,
+		Question: fmt.Sprintf("Delete the objects of all projects in namespace %q (%s)?", s.Namespace, strings.Join(names, ", "))}}
 }
 
 // Removal removes jobs and volumes of one project.
@@ -57,10 +79,11 @@ func (d *Deployer) PlanDelete(ctx context.Context, selections []Selection, volum
 		for _, o := range kept {
 			d.warn(n.Name, "%s is kept, because %s: to delete it too, run `cluster kube delete -n %s %[1]s`", o.Ref, keepReason(o), n.Name)
 		}
-		if len(deleted) < len(stored) && slices.ContainsFunc(deleted, func(o *kube.Object) bool { return o.Kind == kube.Namespace }) {
-			d.warn(n.Name, "deleting a Namespace does not delete the other objects in it: list them with `cluster kube get -n %s`", n.Name)
+		if len(deleted)+len(kept) < len(stored) && slices.ContainsFunc(deleted, func(o *kube.Object) bool { return o.Kind == kube.Namespace }) {
+			d.warn(n.Name, "the other objects in the namespace stay: list them with `cluster kube get -n %s`", n.Name)
 		}
 		d.removeObjects(n, stored, deleted)
+		plan.Confirmations = append(plan.Confirmations, s.confirmations(deleted)...)
 		plan.Namespaces, removed[n.Name] = append(plan.Namespaces, n), deleted
 	}
 	var filter volumeFilter

@@ -61,3 +61,23 @@ func TestVolumesAreDeletedOnlyOnRequest(t *testing.T) {
 		}
 	}
 }
+
+func TestWholeNamespaceIsDeletedOnlyAfterAQuestion(t *testing.T) {
+	stored := loadObjects(t, `
+{apiVersion: v1, kind: Namespace, metadata: {name: default}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: password, labels: {heritage: Helm}}}`)
+	whole := WholeNamespace("default")
+	deleted, kept := chooseDeleted(stored, whole, true)
+	if len(deleted) != 2 || len(kept) != 1 || kept[0].Kind != kube.Secret {
+		t.Errorf("deleted %v and kept %v, want to keep only the Secret that the data needs", deleted, kept)
+	}
+	if asked := whole.confirmations(deleted); len(asked) != 1 || !strings.Contains(asked[0].Question, "(configmap/settings)") {
+		t.Errorf("confirmations = %v, want one that lists the ConfigMap", asked)
+	}
+	if asked := (Selection{Project: "app"}).confirmations(deleted); len(asked) > 0 {
+		t.Errorf("the deletion of a project asks %v", asked)
+	}
+}
