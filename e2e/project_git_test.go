@@ -564,3 +564,79 @@ func (p *gitProject) testLeaderPowerLoss(t *testing.T, runOnLeader bool) {
 		t.Errorf("the revisions are %+v, want one more than %d: %v", after, len(revisions), err)
 	}
 }
+
+// wikiManifests takes the values of a Secret and a ConfigMap, the server's port and page, and the annotations
+// of the Ingress. The pod is never ready with the page "broken".
+func wikiManifests(password, setting string, port int, page, annotations string) map[string]string {
+	return map[string]string{"deploy/wiki.yaml": fmt.Sprintf(`
+{apiVersion: v1, kind: Secret, metadata: {name: wiki}, stringData: {password: %s}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: staff}, stringData: {auth: 'ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ='}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: wiki}, data: {setting: %s}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: wiki}, spec: {selector: {app: wiki}, ports: [{port: 80, targetPort: %d}]}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: wiki}
+spec:
+  progressDeadlineSeconds: %d
+  selector: {matchLabels: {app: wiki}}
+  template:
+    metadata: {labels: {app: wiki}}
+    spec:
+      volumes: [{name: files, projected: {sources: [{secret: {name: wiki}}, {configMap: {name: wiki}}]}}]
+      containers:
+        - name: main
+          image: GITHOST:5000/base:1.0
+          command: [sh, -c, "echo %s >/index.html; exec httpd -f -p %[3]d -h /"]
+          volumeMounts: [{name: files, mountPath: /files}]
+          readinessProbe: {exec: {command: [sh, -c, "test %[5]s != broken"]}, periodSeconds: 1}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: wiki, annotations: {%[6]s}}
+spec: {rules: [{host: wiki.test, http: {paths: [{backend: {service: {name: wiki, port: {number: 80}}}}]}}]}
+`, password, setting, port, map[bool]int{true: 3, false: 600}[page == "broken"], page, annotations)}
+}
+
+func TestFailedSyncKeepsSecretsAndProtection(t *testing.T) {
+	testhost.Slow(t)
+	c := startGitCluster(t, map[string]fleet.Role{"a": fleet.Client, "c": fleet.Both})
+	p, first := c.addProject(t, "wiki", api.ProjectSettings{}, wikiManifests("one", "old", 8080, "good", ""))
+	p.expectRun(t, first, api.RunSucceeded)
+	expect := func(login, path, want string) {
+		t.Helper()
+		waitUntil(t, want+" at "+path, func(ctx context.Context) error {
+			got, _, err := c.host.Run(ctx, c.host.Any(ctx, "curl", "-s", "-m", "10", "-w", " %{http_code}",
+				"--connect-to", "::"+c.Named("a").Address().String()+":", "http://"+login+"wiki.test"+path))
+			if err == nil && !strings.HasSuffix(strings.Join(strings.Fields(got), " "), want) {
+				err = errors.New(got)
+			}
+			return err
+		})
+	}
+	// expectState also deploys the stored objects, which must agree with the job.
+	expectState := func(login, password string) {
+		t.Helper()
+		for range 2 {
+			expect(login, "/", "good 200")
+			expect(login, "/files/setting", "old 200")
+			expect(login, "/files/password", password+" 200")
+			expect("", "/", map[bool]string{true: "200", false: "401"}[login == ""])
+			c.cli(t, "kube", "rollout", "restart", "deploy/wiki")
+		}
+	}
+
+	// The Service returns to the port of the earlier pods.
+	run := p.expectRun(t, p.deploy(t, "port", wikiManifests("two", "new", 9090, "broken", "")), api.RunRolledBack)
+	if detail := fmt.Sprint(run.Detail); !strings.Contains(detail, "secret/wiki") {
+		t.Errorf("the run does not name the Secret that stays: %s", detail)
+	}
+	expectState("", "two")
+
+	const basicAuth = "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: staff"
+	p.expectRun(t, p.deploy(t, "login", wikiManifests("three", "newer", 8080, "broken", basicAuth)), api.RunRolledBack)
+	expectState("ann:secret@", "three")
+}

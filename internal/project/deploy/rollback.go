@@ -34,10 +34,11 @@ type RollbackRequest struct {
 	// RestoreStop also returns a job to being stopped or not, as reverting it does.
 	RestoreStop bool
 	// Translate translates the earlier manifest of a Kubernetes workload with the current objects. It returns nil
-	// if that is not known. The job's earlier version then gets the current routes and policies, and the values
-	// in Secrets; see project.CurrentSecrets. Without Translate, jobs return to their versions as they were.
+	// if that is not known. The job's earlier version then gets the current routes and policies. Without
+	// Translate, jobs return to their versions as they were.
 	Translate func(jobID string, record project.Record) *project.Bundle
-	Secrets   map[string]string
+	// Secrets has the values for the versions that are not translated; see project.CurrentSecrets.
+	Secrets map[string]string
 }
 
 // Rollback is the plan for a rollback.
@@ -95,7 +96,7 @@ func (e *Engine) PlanRollback(ctx context.Context, r RollbackRequest) (*Rollback
 	if err := runSteps(ctx, p.planJobs, p.keepDependencies, p.restorePins, p.restoreRoutes); err != nil {
 		return nil, err
 	}
-	if r.Translate != nil && r.Only == nil && len(p.plan.Jobs)+len(p.plan.Restored) > 0 {
+	if r.Translate != nil && r.Only == nil && r.LiveItems == nil && len(p.plan.Jobs)+len(p.plan.Restored) > 0 {
 		p.warnf("Secrets, claims, Services, routes, policies and mounted ConfigMaps keep their current content: apply the earlier manifests to restore them")
 	}
 	slices.Sort(p.plan.Jobs)
@@ -295,17 +296,17 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, version, current *clu
 			return "", fmt.Errorf("read the secrets of job %q: %w", target.ID, err)
 		}
 	}
-	var secrets map[string]string
-	if differs && p.request.Translate != nil {
-		if source == nil {
-			secrets = project.CurrentSecrets(target, current, stored.Items, p.request.Secrets)
-		} else {
-			secrets = source.ItemValues()
-		}
-		stored.Items = project.MergeOwnItems(stored.Items, secrets, false)
+	items := map[string]string{}
+	if differs && source != nil {
+		items = source.ItemValues()
+	} else if differs && p.request.Secrets != nil {
+		items = project.CurrentSecrets(target, current, stored.Items, p.request.Secrets)
+	}
+	if len(items) > 0 {
+		stored.Items = project.MergeOwnItems(stored.Items, items, false)
 	}
 	if differs && !(stateful && p.request.KeepStateful) {
-		if p.request.KeepImpossible && p.hasFailed(ctx, target) {
+		if p.request.KeepImpossible && p.hasFailed(ctx, version) {
 			return "its earlier version has failed too", nil
 		}
 		if obstacle, err := p.findObstacle(ctx, next, stored.Items); obstacle != "" || err != nil {
@@ -324,9 +325,10 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, version, current *clu
 		return "", nil
 	}
 	if liveChanged {
-		p.plan.items[target.ID] = live
-	} else if len(secrets) > 0 {
-		p.plan.items[target.ID] = secrets
+		maps.Copy(items, live)
+	}
+	if len(items) > 0 {
+		p.plan.items[target.ID] = items
 	}
 	if names := project.RevertedValues(target, current, stored.Items); len(names) > 0 {
 		p.plan.Values[target.ID] = names

@@ -29,7 +29,7 @@ const (
 )
 
 // usersItemPrefix starts the key of an item with users. It is not project.LiveItemPrefix, because a
-// rollback restores those items, which would bring a revoked password back.
+// rollback can restore those items, which would bring a revoked password back.
 const usersItemPrefix = "users_"
 
 // deny reports why a route's protection cannot work, and blocks the route. That cannot be accepted.

@@ -67,6 +67,16 @@ const (
 // middleware has the options of a middleware, such as stripprefix.prefixes.
 type middleware map[string]string
 
+func (m middleware) restrictsClients() bool {
+	for option := range m {
+		kind, _, _ := strings.Cut(strings.ToLower(option), ".")
+		if slices.Contains([]string{"basicauth", "forwardauth", "ipallowlist", "ipwhitelist"}, kind) {
+			return true
+		}
+	}
+	return false
+}
+
 // lacksProtection reports a protection that the route cannot get, and blocks it unless that is accepted.
 func (r *route) lacksProtection(f field, format string, args ...any) {
 	f.ignore()
@@ -291,6 +301,9 @@ func (t *translator) register(r route, o *Object, s *service) {
 	for _, ref := range r.uses {
 		if ref.Kind == Secret || ref.Kind == ConfigMap {
 			t.result.RouteUsers[ref] = lists.AppendUnique(t.result.RouteUsers[ref], o)
+		}
+		if ref.Kind != Service && (r.blocked || slices.ContainsFunc(r.middlewares, middleware.restrictsClients)) {
+			t.result.Protects[ref] = true
 		}
 	}
 	switch {

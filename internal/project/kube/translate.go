@@ -68,6 +68,8 @@ type Result struct {
 	Users map[Ref][]string
 	// RouteUsers has, for each Secret and ConfigMap, the objects whose routes need it.
 	RouteUsers map[Ref][]*Object
+	// Protects has the objects, other than Services, that define a route which restricts its clients.
+	Protects map[Ref]bool
 	// Endpoints has the ports of each Service, such as 80:30080/TCP, and the hosts of each route.
 	Endpoints map[Ref][]string
 
@@ -111,7 +113,7 @@ func (s *Source) newTranslator(record project.Record) *translator {
 	t := &translator{Source: s, record: record, objects: map[Ref]*Object{}, data: map[Ref]map[string]string{},
 		routes: map[string][]*route{}, routeCounts: map[Ref]int{}, redirected: map[string]httpsRedirect{}, reserved: map[Ref]bool{}, claims: map[string]*claim{}, autoscalers: map[Ref]*autoscaler{},
 		reader: newReader(),
-		result: &Result{bundle: &project.Bundle{Volumes: map[string]*project.Volume{}, Record: record.Clone()}, Users: map[Ref][]string{}, Endpoints: map[Ref][]string{}, RouteUsers: map[Ref][]*Object{}}}
+		result: &Result{bundle: &project.Bundle{Volumes: map[string]*project.Volume{}, Record: record.Clone()}, Users: map[Ref][]string{}, Endpoints: map[Ref][]string{}, RouteUsers: map[Ref][]*Object{}, Protects: map[Ref]bool{}}}
 	for _, o := range s.Objects {
 		t.objects[o.Ref] = o
 	}

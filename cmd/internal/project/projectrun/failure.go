@@ -91,7 +91,7 @@ func (r *run) handleFailure(ctx context.Context, d deployment, cause error) {
 		result.kept = r.registeredChanges(ctx)
 	} else {
 		r.reporter.setMessage("Rolling back")
-		result.err = r.rollBack(ctx, &result)
+		result.err = r.rollBack(ctx, d, &result)
 		r.reporter.setInterruptible(false)
 	}
 	if m, storesObjects := d.(*manifests); storesObjects && !result.first && result.err == nil {
@@ -156,12 +156,17 @@ func (r *run) registeredChanges(ctx context.Context) []string {
 }
 
 // rollBack outlasts a leader change, and the servers' own rollback of a job with auto_revert.
-func (r *run) rollBack(ctx context.Context, result *recovery) (err error) {
+func (r *run) rollBack(ctx context.Context, d deployment, result *recovery) (err error) {
 	const attempts, delay = 30, 2 * time.Second
 	request := deploy.RollbackRequest{Jobs: r.spec.Baseline, KeepStateful: !r.spec.Settings.RollBackStateful, KeepImpossible: true, LiveItems: r.live}
 	for range attempts {
 		var plan *deploy.Rollback
-		if plan, err = r.engine.PlanRollback(ctx, request); err == nil {
+		if m, hasObjects := d.(*manifests); hasObjects {
+			plan, err = m.deployer.PlanUndo(ctx, m.planned, r.spec.Project, request)
+		} else {
+			plan, err = r.engine.PlanRollback(ctx, request)
+		}
+		if err == nil {
 			restored := slices.DeleteFunc(plan.Restored, func(id string) bool { return !slices.Contains(r.changed, id) })
 			result.reverted = slices.Compact(slices.Sorted(slices.Values(slices.Concat(result.reverted, plan.Jobs, restored))))
 			result.kept, result.warnings = plan.Kept, plan.Warnings

@@ -87,33 +87,6 @@ func (a applier) cleanUp(ctx context.Context) error {
 	return a.finish(ctx)
 }
 
-// Restore returns the stored objects to what they were before a plan failed and its jobs were rolled back, so
-// that no later change deploys the failed version. New workloads, claims and Secrets stay, because they have a
-// job or belong to data. So does the state of what runs once. kept has the IDs of the jobs that were not rolled
-// back. With any, only the other workloads are restored.
-func (d *Deployer) Restore(ctx context.Context, plan *Plan, kept []string) error {
-	return d.withLocks(ctx, plan.changedNamespaces(), func(ctx context.Context) error { return applier{Deployer: d, plan: plan}.restore(ctx, kept) })
-}
-
-func (a applier) restore(ctx context.Context, kept []string) error {
-	for _, n := range a.plan.Namespaces {
-		for _, c := range n.Changes {
-			var err error
-			switch o := c.New; {
-			case o == nil, len(kept) > 0 && (!o.Kind.IsWorkload() || slices.Contains(kept, o.JobID)):
-			case c.Action == kube.Configured && !o.RunsOnce():
-				err = n.store.Put(ctx, c.Old)
-			case c.Action == kube.Created && !o.Kind.IsWorkload() && !o.HasData() && o.Kind != kube.Secret && n.store.has(o.Ref):
-				err = n.store.Delete(ctx, o.Ref)
-			}
-			if err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
 type applier struct {
 	*Deployer
 	plan    *Plan

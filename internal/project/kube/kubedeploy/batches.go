@@ -62,7 +62,7 @@ func noteAffected(changes []kube.Change, before, after map[kube.Ref][]string) (i
 
 // chooseBatches selects the applied workloads, and the running ones among the affected. A Job runs again only
 // if it has changed or failed.
-func chooseBatches(objects []*kube.Object, affected []string, jobs map[string]api.JobListStub) (batches []*Batch) {
+func chooseBatches(objects []*kube.Object, affected []string, jobs map[string]api.JobListStub, failed map[string]bool) (batches []*Batch) {
 	addHooks := func(stage Stage) {
 		for _, o := range kube.DueHooks(objects, stage == PreHooks) {
 			batches = append(batches, &Batch{Stage: stage, Project: o.Project, Objects: []*kube.Object{o}})
@@ -74,7 +74,7 @@ func chooseBatches(objects []*kube.Object, affected []string, jobs map[string]ap
 		job, deployed := jobs[o.JobID]
 		canFollow := !o.RunsOnce() || o.Kind == kube.Pod && job.Status == cluster.JobStatusRunning
 		follows := deployed && !job.Stop && canFollow && slices.Contains(affected, o.JobID)
-		if o.Kind.IsWorkload() && !o.IsHook() && (o.Applied && (!o.Started || hasFailed(job)) || follows) {
+		if o.Kind.IsWorkload() && !o.IsHook() && (o.Applied && (!o.Started || failed[o.JobID]) || follows) {
 			i := slices.IndexFunc(workloads, func(b *Batch) bool { return b.Project == o.Project && b.Wave == o.Wave() })
 			if i < 0 {
 				i, workloads = len(workloads), append(workloads, &Batch{Stage: Workloads, Wave: o.Wave(), Project: o.Project})
@@ -86,15 +86,6 @@ func chooseBatches(objects []*kube.Object, affected []string, jobs map[string]ap
 	batches = append(batches, workloads...)
 	addHooks(PostHooks)
 	return batches
-}
-
-// hasFailed reports whether a batch job has ended without a completed allocation.
-func hasFailed(job api.JobListStub) bool {
-	if job.Status != cluster.JobStatusDead || job.JobSummary == nil {
-		return false
-	}
-	summary := job.JobSummary.Summary[job.ID] // its group has the job's name
-	return summary.Failed > 0 && summary.Complete == 0
 }
 
 // relevantProblems drops those of the jobs that no batch has.

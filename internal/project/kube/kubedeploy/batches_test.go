@@ -1,7 +1,11 @@
 package kubedeploy
 
 import (
+	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path"
 	"strings"
 	"testing"
 
@@ -23,10 +27,11 @@ func service(app string) string {
 func TestBatchesHaveOnlyAffectedJobs(t *testing.T) {
 	var stored []*kube.Object
 	jobs := map[string]api.JobListStub{"blue": {}, "green": {}, "other": {}, "stopped": {Stop: true}, "once": {}}
+	failed := map[string]bool{}
 	expect := func(project, text string, complete bool, want string) {
 		t.Helper()
 		merged := kube.Merge(stored, loadObjects(t, text), kube.MergeOptions{Project: project})
-		n := &Namespace{Name: "default", jobs: jobs, source: kube.Source{Namespace: "default"}}
+		n := &Namespace{Name: "default", jobs: jobs, failed: failed, source: kube.Source{Namespace: "default"}}
 		n.change(stored, merged.Objects, merged.Changes, merged.Changes)
 		var got []string
 		for _, b := range n.Batches {
@@ -50,12 +55,48 @@ func TestBatchesHaveOnlyAffectedJobs(t *testing.T) {
 	expect("a", service("green"), true, "a[blue] b[green]") // it completes the interrupted run
 	expect("a", service("green"), true, "")
 	expect("a", "{apiVersion: v1, kind: ConfigMap, metadata: {name: c}}", true, "a[blue] b[green other]")
-	jobs["once"] = api.JobListStub{ID: "once", Status: cluster.JobStatusDead, JobSummary: &cluster.JobSummary{Summary: map[string]cluster.GroupSummary{"once": {Failed: 1}}}}
+	failed["once"] = true
 	expect("a", once, true, "a[once]")
-	jobs["once"], jobs["bare"] = api.JobListStub{}, api.JobListStub{Status: cluster.JobStatusRunning}
+	failed["once"], jobs["bare"] = false, api.JobListStub{Status: cluster.JobStatusRunning}
 	expect("c", "{apiVersion: v1, kind: Pod, metadata: {name: bare, labels: {app: bare}}, spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}", true, "c[bare]")
 	expect("a", service("bare"), true, "b[green] c[bare]")
 	expect("a", strings.Replace(once, "image: a", "image: b", 1), true, "a[once]")
+}
+
+func TestJobHasFailedIfLastAttemptOfPodHas(t *testing.T) {
+	job := &cluster.Job{ID: "j", Type: cluster.JobTypeBatch, TaskGroups: []cluster.TaskGroup{{Name: "j", Count: 2}}}
+	for attempts, want := range map[string]bool{
+		"0:failed":                       true,
+		"0:failed 1:complete":            true, // a pod that is stopped for the other's failure is complete too
+		"0:failed 1:complete 0:complete": false,
+		"0:complete 1:complete":          false,
+	} {
+		var allocs []api.AllocListStub
+		var summary cluster.GroupSummary
+		for i, attempt := range strings.Fields(attempts) {
+			index, status, _ := strings.Cut(attempt, ":")
+			allocs = append(allocs, api.AllocListStub{AllocFields: api.AllocFields{ID: cluster.ID{byte(i + 1)}, Name: "j.j[" + index + "]",
+				TaskGroup: "j", CreateIndex: uint64(i), ClientStatus: cluster.ClientComplete}})
+			if status == "failed" {
+				allocs[i].ClientStatus = cluster.ClientFailed
+				summary.Failed++
+			} else {
+				summary.Complete++
+			}
+		}
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			json.NewEncoder(w).Encode(map[string]any{"j": job, "allocations": allocs}[path.Base(r.URL.Path)])
+		}))
+		defer server.Close()
+		client, err := api.New(api.Config{Address: server.URL})
+		if err != nil {
+			t.Fatal(err)
+		}
+		stub := api.JobListStub{ID: "j", Status: cluster.JobStatusDead, JobSummary: &cluster.JobSummary{Summary: map[string]cluster.GroupSummary{"j": summary}}}
+		if got, err := (&Deployer{Client: client}).hasFailed(t.Context(), stub); got != want || err != nil {
+			t.Errorf("%s: got %t, %v; want %t", attempts, got, err, want)
+		}
+	}
 }
 
 func TestDeletionKeepsChartSecretsWithData(t *testing.T) {
@@ -124,7 +165,7 @@ func TestSyncWaves(t *testing.T) {
 	merged := kube.Merge(nil, loadObjects(t, workload("Deployment", "web", "")+job("migrate", hook+"Sync, "+wave+"'-1'")+job("seed", wave+"'2'")+
 		job("a", hook+"PreSync")+job("b", hook+"PreSync, "+wave+"'-5'")), kube.MergeOptions{})
 	var got []string
-	for _, b := range chooseBatches(merged.Objects, nil, nil) {
+	for _, b := range chooseBatches(merged.Objects, nil, nil, nil) {
 		got = append(got, strings.Join(b.jobIDs(), "+"))
 	}
 	if want := "b a migrate web seed"; strings.Join(got, " ") != want {

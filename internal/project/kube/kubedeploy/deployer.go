@@ -38,6 +38,7 @@ import (
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -116,6 +117,9 @@ type Namespace struct {
 	jobs   map[string]api.JobListStub
 	users  map[kube.Ref][]string // kube.Result.Users before the changes
 	counts map[string]int        // of the jobs that are being scaled, by ID
+
+	protects map[kube.Ref]bool // kube.Result.Protects after the changes
+	failed   map[string]bool   // by ID, the batch jobs that have ended without success
 }
 
 // Workload returns the object of a job, also if it is being removed, or nil.
@@ -191,7 +195,11 @@ func (d *Deployer) readFacts(ctx context.Context, n *Namespace) error {
 	if n.jobs, err = listJobs(ctx, d.Client, n.Name); err != nil {
 		return err
 	}
+	n.failed = map[string]bool{}
 	for id, stub := range n.jobs {
+		if n.failed[id], err = d.hasFailed(ctx, stub); err != nil {
+			return fmt.Errorf("read the allocations of job %q: %w", id, err)
+		}
 		if stub.Type != cluster.JobTypeService || stub.Stop {
 			continue
 		}
@@ -204,6 +212,25 @@ func (d *Deployer) readFacts(ctx context.Context, n *Namespace) error {
 	maps.Copy(facts.Counts, n.counts)
 	n.source.Cluster = facts
 	return nil
+}
+
+// hasFailed reports whether a batch job has ended with a pod whose last attempt has failed. It does not read
+// the runs of CronJobs.
+func (d *Deployer) hasFailed(ctx context.Context, stub api.JobListStub) (bool, error) {
+	if stub.Status != cluster.JobStatusDead || stub.JobSummary == nil || stub.ParentID != "" {
+		return false, nil
+	}
+	summary := stub.JobSummary.Summary[stub.ID] // its group has the job's name
+	if summary.Failed == 0 || summary.Complete == 0 {
+		return summary.Failed > 0, nil
+	}
+	q := api.Query{Namespace: stub.Namespace}
+	job, _, err := d.Client.Job(ctx, stub.ID, q)
+	if err != nil {
+		return false, err
+	}
+	allocs, _, err := d.Client.JobAllocations(ctx, stub.ID, false, q)
+	return slices.ContainsFunc(rollout.Latest(job, allocs), func(a api.AllocListStub) bool { return a.ClientStatus == cluster.ClientFailed }), err
 }
 
 // listJobs returns the jobs that run Kubernetes workloads, by ID.

@@ -132,8 +132,26 @@ func (n *Namespace) change(stored, objects []*kube.Object, changes, followed []k
 			c.New.LastRun = n.jobs[c.New.JobID].JobModifyIndex
 		}
 	}
-	n.Batches = chooseBatches(objects, append(noteAffected(followed, before.Users, after.Users), sortedKeys(n.counts)...), n.jobs)
-	return append(relevantProblems(after.Problems, n.Batches), n.unreachedJobs(followed, after.Users)...)
+	n.Batches = chooseBatches(objects, append(noteAffected(followed, before.Users, after.Users), sortedKeys(n.counts)...), n.jobs, n.failed)
+	n.protects = after.Protects
+	return slices.Concat(relevantProblems(after.Problems, n.Batches), n.unreachedJobs(followed, after.Users), n.stoppedJobs(followed, after.Users))
+}
+
+// stoppedJobs warns of the stopped jobs that do not get a change of their protection. Starting a job does not
+// translate its objects again.
+func (n *Namespace) stoppedJobs(changes []kube.Change, users map[kube.Ref][]string) (problems []kube.Problem) {
+	for _, c := range changes {
+		if c.New == nil || c.Action == kube.Unchanged || !n.protects[c.New.Ref] && c.New.Kind != kube.NetworkPolicy {
+			continue
+		}
+		for _, id := range users[c.New.Ref] {
+			if o := n.Workload(id); n.jobs[id].Stop && !o.RunsOnce() && !o.Applied {
+				problems = append(problems, kube.Problem{Position: c.New.Position(c.New.Root.Line), Key: c.New.Ref.String(),
+					Text: fmt.Sprintf("%s is stopped, and `job start` or `project start` would run it without this change of its protection: apply its manifest to start it", o.Ref)})
+			}
+		}
+	}
+	return problems
 }
 
 // unreachedJobs warns of the running Jobs that a changed NetworkPolicy selects. An update would run them again.
