@@ -355,7 +355,7 @@ func (r allocRecord) withStartFailure(i int, kind cluster.EventType, failure clu
 			return
 		}
 		t.addEvent(at.Now, kind, &failure)
-		r.applyRestartPolicy(i, t, attemptOutcome{Unrecoverable: unrecoverable}, at)
+		r.applyRestartPolicy(i, t, attemptOutcome{Unrecoverable: unrecoverable && !r.group().Pod}, at) // a pod outlasts its containers
 	})
 }
 

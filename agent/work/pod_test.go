@@ -10,6 +10,25 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
+func TestTaskOfAPodThatCannotStartIsRestartedInPlace(t *testing.T) {
+	for pod, want := range map[bool]cluster.ClientStatus{true: cluster.ClientRunning, false: cluster.ClientFailed} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			w.scripts["bad"] = func(int) taskScript { return taskScript{startErr: driver.ErrInvalid} }
+			n := w.start(0)
+			defer n.stop()
+			a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+				j.TaskGroups[0].Pod = pod
+				j.TaskGroups[0].Tasks[0].RestartPolicy = cluster.RestartPolicy{Attempts: 9, Delay: time.Second, Interval: time.Hour, Mode: cluster.RestartModeDelay}
+			}, "bad", "good"), nil)
+			sleep(time.Minute)
+			if got := w.alloc(a.ID); got.ClientStatus != want || (taskState(t, got, "bad").Restarts > 0) != pod {
+				t.Errorf("pod %t: the allocation is %v, and the task has the events %s", pod, got.ClientStatus, eventTypes(taskState(t, got, "bad")))
+			}
+		})
+	}
+}
+
 func TestFailedTaskOfAPodLetsTheOthersFinish(t *testing.T) {
 	for _, c := range []struct {
 		pod                 bool
