@@ -93,6 +93,16 @@ func (k Kind) Lower() string { return strings.ToLower(string(k)) }
 // Kinds returns the supported kinds, sorted.
 func Kinds() []Kind { return slices.Sorted(maps.Keys(kinds)) }
 
+// APIVersions returns what Helm's .Capabilities.APIVersions needs for the supported kinds: GROUP/VERSION and
+// GROUP/VERSION/KIND, sorted.
+func APIVersions() (all []string) {
+	for kind, info := range kinds {
+		all = append(all, info.apiVersion, info.apiVersion+"/"+string(kind))
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
 // ParseKind accepts the names of kubectl, such as deploy, deployments and deployment.apps.
 func ParseKind(text string) (Kind, bool) {
 	text, _, _ = strings.Cut(strings.ToLower(text), ".")

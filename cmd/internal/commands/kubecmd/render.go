@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/project/kube/manifest"
 )
 
@@ -65,7 +66,7 @@ func (s *session) renderChart(chart, namespace string) (_ []byte, err error) {
 	if _, err := exec.LookPath("helm"); err != nil {
 		return nil, fmt.Errorf("render %s: helm is not in PATH: install it, or pass the rendered manifests with -f", chart)
 	}
-	release, flags := s.String("project"), []string{"template", "--namespace=" + namespace}
+	release, flags := s.String("project"), []string{"template", "--api-versions=" + strings.Join(kube.APIVersions(), ","), "--namespace=" + namespace}
 	for _, name := range helmFlags {
 		values := s.StringSlice(name)
 		if s.IsSet(name) && values == nil {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -39,6 +40,7 @@ func TestChartsAndKustomizationsAreRendered(t *testing.T) {
 	s.Fake.Handlers[api.VariablesList] = func(string, url.Values, []byte) (any, error) { return []cluster.Variable{stored}, nil }
 	s.Fake.Handlers[api.VariableRead] = func(string, url.Values, []byte) (any, error) { return stored, nil }
 	const created = "configmap/a created"
+	template := "ran helm template --api-versions=" + strings.Join(kube.APIVersions(), ",")
 	for _, c := range []struct {
 		programs, args string
 		want           []string
@@ -49,9 +51,9 @@ func TestChartsAndKustomizationsAreRendered(t *testing.T) {
 		{"helm", "diff -k prod", []string{"neither kustomize nor kubectl is in PATH"}},
 		{"kubectl", "diff -p new --chart c", []string{"helm is not in PATH"}},
 		{"helm", "diff -p new -n shop --chart c --set a=1,b=2 --values x --values y --version 1 --repo u",
-			[]string{"ran helm template --namespace=shop --repo=u --version=1 --values=x --values=y --set=a=1,b=2 -- new c <\n", created}},
-		{"helm", "diff -p old --chart c", []string{"ran helm template --namespace=default --is-upgrade -- old c <\n", created}},
-		{"helm", "convert -p old --chart c", []string{"ran helm template --namespace=default -- old c <\n"}},
+			[]string{template + " --namespace=shop --repo=u --version=1 --values=x --values=y --set=a=1,b=2 -- new c <\n", created}},
+		{"helm", "diff -p old --chart c", []string{template + " --namespace=default --is-upgrade -- old c <\n", created}},
+		{"helm", "convert -p old --chart c", []string{template + " --namespace=default -- old c <\n"}},
 		{"helm", "diff -p old --chart c --values - --set refuse=--is-upgrade", []string{"=--is-upgrade -- old c <a: b\n", "does not render as an upgrade", created}},
 		{"helm", "diff -p old --chart c --set refuse=template", []string{"run `helm template`: exit status 3"}},
 		{"helm", "diff --chart c", []string{"specify it with -p"}},
