@@ -284,6 +284,21 @@ func TestScalingAndRestartingLast(t *testing.T) {
 	p.expectWeb(`"Count":1`, `"compose_revision":"1"`)
 }
 
+func TestUndoPassesAChangedSecretButNoRestart(t *testing.T) {
+	p := newKubeProject(t)
+	p.deploy(shopRelease(1)...)
+	p.deploy(shopRelease(2)...)
+	p.deploy(shopRelease(3)[1])
+	if version, err := p.deployer.PreviousVersion(t.Context(), p.web()[0]); err != nil || version.Version != 0 {
+		t.Errorf("after a change of the Secret: got version %d and the error %v, want version 0", version.Version, err)
+	}
+	p.run(p.deployer.PlanRestart(t.Context(), p.web()))
+	p.run(p.deployer.PlanScale(t.Context(), p.web(), 3))
+	if _, err := p.deployer.PreviousVersion(t.Context(), p.web()[0]); err == nil || !strings.Contains(err.Error(), "only restarted") {
+		t.Errorf("after a restart: got the error %v, want a refusal", err)
+	}
+}
+
 func TestRevisionsGoWithTheirJobVersions(t *testing.T) {
 	p := newKubeProject(t)
 	p.deploy(kubeDeployment("idle", 1, 1, ""))

@@ -128,12 +128,16 @@ func rolloutStatus(s *session, workloads []*kubedeploy.Workload) error {
 		if w.Job.Stop {
 			return cluster.Errorf(cluster.CodeRejected, "%s is stopped: apply it first", w.Ref)
 		}
+		progress := func() { s.Out.Line("%s: %d of %d pods are updated and ready", w.Ref, w.Updated(), w.Desired()) }
 		if !s.Bool("watch") {
-			ready := w.Count(func(p kubedeploy.Pod) bool { return p.IsReady() && p.Alloc.JobVersion == w.Job.Version })
-			s.Out.Line("%s: %d of %d pods are updated and ready", w.Ref, ready, w.Desired())
+			progress()
 			continue
 		}
-		if err := jobwatch.Monitor(s.WithCtx(ctx), s.deployer.Client, jobwatch.Target{Job: w.Job, Until: jobwatch.UntilPlaced}); err != nil {
+		err := jobwatch.Monitor(s.WithCtx(ctx), s.deployer.Client, jobwatch.Target{Job: w.Job, Until: jobwatch.UntilPlaced})
+		if err == nil { // a pod can have become unready since its deployment
+			err = w.AwaitReady(ctx, s.deployer.Client, progress)
+		}
+		if err != nil {
 			if ctx.Err() != nil && s.Ctx().Err() == nil {
 				return &cli.ExitStatus{Status: exitcode.Failed, Cause: fmt.Errorf("%s is not rolled out after --timeout", w.Ref)}
 			}

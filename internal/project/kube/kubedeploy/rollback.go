@@ -205,7 +205,7 @@ func (p *rollbackPlanner) otherUser(ref kube.Ref) string {
 }
 
 // PreviousVersion returns the newest version of a workload's job that has another pod template or other
-// images than the current one.
+// images than the current one. As in Kubernetes, a restart counts as a rollout, so it does not go past one.
 func (d *Deployer) PreviousVersion(ctx context.Context, w *Workload) (api.ProjectJobVersion, error) {
 	p, err := d.openRollback(ctx, RollbackRequest{Namespace: w.Job.Namespace, Project: w.Project})
 	if err != nil {
@@ -221,6 +221,10 @@ func (d *Deployer) PreviousVersion(ctx context.Context, w *Workload) (api.Projec
 		if err == nil && hasOtherPods(versions[i], versions[0], o, current) {
 			return api.ProjectJobVersion{Version: versions[i].Version, CreateIndex: versions[i].CreateIndex}, nil
 		}
+		if err == nil && i > 0 && isRestart(versions[i], versions[i-1]) {
+			err = cluster.Errorf(cluster.CodeRejected, "the last rollout of %s only restarted its pods, so there is nothing to undo: "+
+				"pass --to-revision with a number from `cluster project history -namespace %s %s`", w.Ref, w.Job.Namespace, w.Project)
+		}
 	}
 	if err == nil {
 		err = cluster.Errorf(cluster.CodeRejected, "%s has no earlier pod template to roll back to: apply the earlier manifest", w.Ref)
@@ -228,13 +232,22 @@ func (d *Deployer) PreviousVersion(ctx context.Context, w *Workload) (api.Projec
 	return api.ProjectJobVersion{}, err
 }
 
+// isRestart reports whether the version after replaces the pods without a change, even of their Secrets.
+func isRestart(before, after *cluster.Job) bool {
+	return before.Meta[project.MetaRevision] != after.Meta[project.MetaRevision] && hasSameTasks(before, after)
+}
+
+func hasSameTasks(a, b *cluster.Job) bool {
+	tasksOf := func(job *cluster.Job) *cluster.Job {
+		return &cluster.Job{TaskGroups: []cluster.TaskGroup{{Tasks: job.TaskGroups[0].Tasks}}}
+	}
+	return cluster.Diff(tasksOf(a), tasksOf(b), false).Type == cluster.DiffNone
+}
+
 // hasOtherPods compares two versions of a job by their manifests, or by their tasks if one of those is nil.
 func hasOtherPods(a, b *cluster.Job, manifestA, manifestB *kube.Object) bool {
 	if manifestA == nil || manifestB == nil {
-		tasksOf := func(job *cluster.Job) *cluster.Job {
-			return &cluster.Job{TaskGroups: []cluster.TaskGroup{{Tasks: job.TaskGroups[0].Tasks}}}
-		}
-		return cluster.Diff(tasksOf(a), tasksOf(b), false).Type != cluster.DiffNone
+		return !hasSameTasks(a, b)
 	}
 	return !manifestA.SameTemplate(manifestB) ||
 		!slices.EqualFunc(project.JobImages(a), project.JobImages(b), func(a, b project.Image) bool { return a.Reference == b.Reference })

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
 )
 
@@ -33,7 +34,7 @@ func (d *Deployer) warnOfScaling(ctx context.Context, n *Namespace) error {
 func scalingDifference(w *Workload, count int) string {
 	isOutdated := func(p Pod) bool { return p.Alloc.JobVersion != w.Job.Version }
 	switch {
-	case w.Count(Pod.IsReady) == len(w.Pods):
+	case w.Count(func(p Pod) bool { return !p.IsReady() && p.Status != deploy.PodTerminating }) == 0:
 	case w.Job.TaskGroups[0].Ordered && count < w.Desired():
 		return "scaling down does not wait for them"
 	case w.Kind == kube.Deployment && count > w.Desired() && w.Count(isOutdated) > 0:

@@ -23,6 +23,7 @@ func TestScalingIsReportedOnlyWithUnreadyPods(t *testing.T) {
 		"ordered and ready":        {kube.StatefulSet, []Pod{ready, ready}, 1, false},
 		"up in a stuck update":     {kube.Deployment, []Pod{unready, outdated}, 3, true},
 		"down in a stuck update":   {kube.Deployment, []Pod{unready, outdated}, 1, false},
+		"up after an update":       {kube.Deployment, []Pod{ready, {Pod: deploy.Pod{Status: deploy.PodTerminating}, Alloc: outdated.Alloc}}, 3, false},
 		"up with only one version": {kube.Deployment, []Pod{unready, ready}, 3, false},
 	} {
 		job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Count: 2, Ordered: c.kind == kube.StatefulSet}}}

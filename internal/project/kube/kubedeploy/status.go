@@ -5,6 +5,7 @@ package kubedeploy
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
@@ -87,4 +88,42 @@ func (w *Workload) Desired() int {
 // Count returns the number of the pods that match.
 func (w *Workload) Count(matches func(Pod) bool) int {
 	return lists.Count(w.Pods, matches)
+}
+
+// Updated returns the number of ready pods that have the job's version.
+func (w *Workload) Updated() int {
+	return w.Count(func(p Pod) bool { return p.IsReady() && p.Alloc.JobVersion == w.Job.Version })
+}
+
+// AwaitReady follows a workload until all its pods are updated and ready. It calls waiting whenever that
+// number has changed and is too low.
+func (w *Workload) AwaitReady(ctx context.Context, client *api.Client, waiting func()) error {
+	q := api.Query{Namespace: w.Job.Namespace}
+	wake, stop := rollout.Watch(ctx, rollout.Allocs.Query(client, w.Job.Key()))
+	defer stop()
+	for reported := -1; ; {
+		job, _, err := client.Job(ctx, w.Job.ID, q)
+		if err != nil {
+			return err
+		}
+		allocs, _, err := client.JobAllocations(ctx, job.ID, false, q)
+		if err != nil {
+			return err
+		}
+		w.Job, w.Pods = job, slices.DeleteFunc(podsOf(w.Ref, job, allocs), func(p Pod) bool { return p.Status == deploy.PodTerminating })
+		switch updated := w.Updated(); {
+		case job.Stop:
+			return cluster.Errorf(cluster.CodeRejected, "%s was stopped", w.Ref)
+		case updated >= w.Desired():
+			return nil
+		case updated != reported:
+			reported = updated
+			waiting()
+		}
+		select {
+		case <-wake:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
