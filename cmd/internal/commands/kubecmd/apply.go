@@ -97,7 +97,11 @@ func planManifests(c *cli.Context, createNamespaces bool) (*session, error) {
 			return nil, err
 		}
 	}
-	return s, s.makePlan(func() (*kubedeploy.Plan, error) { return s.deployer.Plan(c.Ctx(), r) })
+	err = s.makePlan(func() (*kubedeploy.Plan, error) { return s.deployer.Plan(c.Ctx(), r) })
+	if err == nil && c.String("chart") != "" && !r.Prune && c.String("selector") == "" {
+		s.warnOfUnrendered(r.Project)
+	}
+	return s, err
 }
 
 // makePlan sets the session's plan, and keeps the planner in case that becomes stale.

@@ -107,6 +107,21 @@ func (s *session) renderChart(chart, namespace string) (_ []byte, err error) {
 	return rendered, err
 }
 
+// warnOfUnrendered names the objects of a release that `helm upgrade` would delete. Pruning can keep Secrets.
+func (s *session) warnOfUnrendered(release string) {
+	var left []string
+	for _, n := range s.plan.Namespaces {
+		for _, o := range n.Objects() {
+			if o.Project == release && o.IsFromChart() && !o.Applied && !o.IsKept() && !o.IsHook() && o.Kind != kube.Secret {
+				left = append(left, o.Ref.String())
+			}
+		}
+	}
+	if len(left) > 0 {
+		s.warnOnce(fmt.Sprintf("the chart no longer renders these objects, but they stay in effect until you pass --prune: %s", strings.Join(left, ", ")))
+	}
+}
+
 // runRenderer returns a program's standard output. Its error names only the first argument, because the
 // others can have passwords.
 func runRenderer(ctx context.Context, input []byte, stderr io.Writer, program string, args ...string) (output []byte, _ error) {
