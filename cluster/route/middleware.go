@@ -62,6 +62,9 @@ var middlewareKinds = map[string]func() Middleware{
 // accessControlKinds control access, or can contain a middleware that does.
 var accessControlKinds = []string{"authrequest", "basicauth", "chain", "forwardauth", "ipallowlist", "ipwhitelist"}
 
+// ControlsAccess reports whether a kind of middleware, in lowercase, can deny a client's requests.
+func ControlsAccess(kind string) bool { return slices.Contains(accessControlKinds, kind) }
+
 // part returns the part for a kind, creating it if necessary.
 func (m *middlewareDef) part(kind string, t tag) *middlewarePart {
 	for _, p := range m.parts {

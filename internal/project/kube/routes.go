@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	ingress "github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/text/hclblock"
@@ -70,7 +71,7 @@ type middleware map[string]string
 func (m middleware) restrictsClients() bool {
 	for option := range m {
 		kind, _, _ := strings.Cut(strings.ToLower(option), ".")
-		if slices.Contains([]string{"basicauth", "forwardauth", "ipallowlist", "ipwhitelist"}, kind) {
+		if ingress.ControlsAccess(kind) {
 			return true
 		}
 	}

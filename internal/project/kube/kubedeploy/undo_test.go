@@ -48,6 +48,7 @@ func TestUndoKeepsSecretsClaimsAndProtection(t *testing.T) {
 		"an open route is added":     {"", ingress(""), nil, all},
 		"protection is removed":      {ingress(allowList), ingress(""), nil, all},
 		"protection is added":        {ingress(""), ingress(allowList), nil, keepingRoutes},
+		"authentication is added":    {ingress(""), ingress("nginx.ingress.kubernetes.io/auth-url: https://sso.example.org/check"), nil, keepingRoutes},
 		"a protected route is added": {"", ingress(allowList), nil, keepingRoutes},
 		"a protected route stays":    {ingress(allowList), ingress(allowList), nil, "deployment/web configmap/c service/s"},
 		"another job is kept":        {ingress(""), ingress("a: b"), []string{"db"}, "deployment/web"},
