@@ -131,19 +131,54 @@ func admission(s *scenario) {
 	}
 	s.check("runtime-class-missing", func() { s.fails("missing", pod("unknown", "runtimeClassName: missing", only(idle))) })
 	s.check("runtime-class-deleted", func() {
-		s.apply(runtimeClass("gone"), data("ConfigMap", "beside", ""))
-		_, _ = s.run(runtimeClass("gone"), "kube", "delete", "--yes", "-f", "-") // only its absence matters
+		s.apply(runtimeClass("gone"))
+		s.delete("runtimeclass/gone")
 		s.fails("gone", pod("late", "runtimeClassName: gone", only(idle)))
 	})
-	s.check("runtime-class", func() { s.apply(runtimeClass("plain"), pod("plain", "runtimeClassName: plain", only(idle))) })
+	overhead := func(name string) map[string]string {
+		var p struct {
+			Spec struct{ Overhead map[string]string }
+		}
+		s.must(json.Unmarshal([]byte(s.cluster("kube", "get", "pod/"+name, "-o", "json")), &p))
+		return p.Spec.Overhead
+	}
+	s.check("runtime-class", func() {
+		s.apply(runtimeClass("plain"))
+		s.apply(pod("plain", "runtimeClassName: plain", only(idle)))
+		s.expect("the overhead", len(overhead("plain")), "0")
+	})
 	s.check("runtime-class-overhead", func() {
 		s.apply(runtimeClass("heavy", "overhead: {podFixed: {cpu: 10m, memory: 1Mi}}"), pod("heavy", "runtimeClassName: heavy", only(idle)))
-		s.expect("the pod", s.cluster("kube", "get", "pod/heavy", "-o", "json"), `(?s).*"overhead".*`)
+		s.expect("the overhead", overhead("heavy"), `map\[cpu:10m memory:1Mi]`)
 	})
 	s.check("limit-range", func() {
-		s.apply(object("v1", "LimitRange", "limits", "spec: {limits: [{type: Container, default: {memory: 64Mi}}]}"),
-			pod("limited", only(idle, "env: [{name: MEMORY, valueFrom: {resourceFieldRef: {resource: limits.memory}}}]")))
-		s.prints("limited", "echo $MEMORY", "67108864")
+		amounts := func(cpu, mb int) string {
+			return fmt.Sprintf("{cpu: %dm, memory: %dMi, ephemeral-storage: %[2]dMi}", cpu, mb)
+		}
+		limitRange := func(least string) string {
+			return object("v1", "LimitRange", "limits", "spec: {limits: [{type: Container, min: "+least+
+				", max: "+amounts(500, 500)+", default: "+amounts(500, 500)+", defaultRequest: "+amounts(100, 200)+"}]}")
+		}
+		var env []string
+		for i, resource := range []string{"requests.cpu", "requests.memory", "requests.ephemeral-storage", "limits.cpu", "limits.memory", "limits.ephemeral-storage"} {
+			env = append(env, fmt.Sprintf("{name: R%d, valueFrom: {resourceFieldRef: {resource: %s, divisor: %s}}}", i, resource, []string{"1m", "1Mi", "1Mi"}[i%3]))
+		}
+		sized := func(name, resources string) string {
+			return pod(name, only(idle, "resources: {"+resources+"}", "env: ["+members(env...)+"]"))
+		}
+		const show = "echo $R0 $R1 $R2 $R3 $R4 $R5"
+		small, large := sized("small", "requests: "+amounts(10, 50)), sized("large", "requests: "+amounts(600, 600))
+		s.apply(limitRange(amounts(50, 100)))
+		s.apply(sized("unsized", ""), sized("partial", "requests: {memory: 150Mi, ephemeral-storage: 150Mi}, limits: {cpu: 300m}"))
+		s.prints("unsized", show, "100 200 200 500 500 500")
+		s.prints("partial", show, "300 150 150 300 500 500")
+		s.fails("a min of", small)
+		s.fails("a max of", large)
+		s.apply(limitRange(amounts(9, 49)))
+		s.apply(small)
+		s.fails("a max of", large)
+		s.delete("limitrange/limits")
+		s.apply(large)
 	})
 	s.check("resource-quota", func() {
 		s.delete("-p", "checks")

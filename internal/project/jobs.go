@@ -16,6 +16,10 @@ const (
 	MetaKubeImage = "kube_image"
 )
 
+// MetaKubeOverhead starts the keys in a group's meta block that have the overhead of a pod's RuntimeClass. The
+// name of a resource follows.
+const MetaKubeOverhead = "kube_overhead_"
+
 // WritesData reports whether the job can change data that outlives its allocations: in a volume, an
 // anonymous volume or a host path.
 func WritesData(job *cluster.Job) bool {

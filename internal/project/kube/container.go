@@ -179,25 +179,26 @@ const (
 
 func (t *taskBuilder) resources() {
 	requests, limits := t.container.get("resources", "requests"), t.container.get("resources", "limits")
-	request := func(name string) field {
-		if f := requests.get(name); f.exists() {
-			return f
-		}
-		return limits.get(name)
-	}
-	memory, limit := max(cmp.Or(request("memory").megabytes(), defaultMemoryMB), minMemoryMB), limits.get("memory").megabytes()
+	request := func(name string) field { return t.resource(t.container, "requests", name) }
+	limit := func(name string) field { return t.resource(t.container, "limits", name) }
+	t.checkLimitRanges()
+	addedMB, addedCPUs := t.overhead("memory").megabytes(), t.overhead("cpu").quantity()
+	memory, limitMB := max(cmp.Or(request("memory").megabytes(), defaultMemoryMB), minMemoryMB), limit("memory").megabytes()
 	switch {
-	case limit == 0:
+	case limitMB == 0:
 		t.config.Put("memory_hard_limit", -1)
-	case request("memory").quantity() > limits.get("memory").quantity():
-		requests.get("memory").fail("the request exceeds the limit: lower it")
-	case limit > memory:
-		t.config.Put("memory_hard_limit", limit)
+	case request("memory").quantity() > limit("memory").quantity():
+		requests.get("memory").fail("the request exceeds the limit of %s, which %s sets: lower it", limit("memory").str(), limit("memory").object.Ref)
+	case limitMB > memory:
+		t.config.Put("memory_hard_limit", limitMB+addedMB)
 	default:
-		memory = max(limit, minMemoryMB)
+		memory = max(limitMB, minMemoryMB)
 	}
-	t.config.Set("cpu_limit", limits.get("cpu").quantity())
-	resources := t.task.Block("resources").Put("cpu", cmp.Or(int(math.Ceil(request("cpu").quantity()*mhzPerCPU-1e-6)), defaultCPUMHz)).Put("memory", memory)
+	if cpus := limit("cpu").quantity(); cpus > 0 {
+		t.config.Set("cpu_limit", math.Round((cpus+addedCPUs)*1e6)/1e6)
+	}
+	mhz := func(cpus float64) int { return int(math.Ceil(cpus*mhzPerCPU - 1e-6)) }
+	resources := t.task.Block("resources").Put("cpu", cmp.Or(mhz(request("cpu").quantity()), defaultCPUMHz)+mhz(addedCPUs)).Put("memory", memory+addedMB)
 	limits.ignore("ephemeral-storage") // a node enforces the request when its disk is nearly full
 	t.diskMB += request("ephemeral-storage").megabytes()
 	for _, f := range limits.entries() {

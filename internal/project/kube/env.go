@@ -264,8 +264,7 @@ func (t *taskBuilder) resourceField(f field) (_ text, found bool) {
 	}
 	section, name, _ := strings.Cut(f.get("resource").required(), ".")
 	divisor := cmp.Or(f.get("divisor").quantity(), 1)
-	resources := container.get("resources")
-	switch value := cmp.Or(resources.get(section, name).quantity(), resources.get("limits", name).quantity()); {
+	switch value := cmp.Or(t.resource(container, section, name).quantity(), container.get("resources", "limits", name).quantity()); {
 	case value > 0 || section == "requests":
 		return literal(strconv.FormatFloat(math.Ceil(value/divisor-1e-9), 'f', 0, 64)), true
 	case name == "cpu" && divisor == 1:

@@ -54,7 +54,7 @@ func Load(documents []manifest.Document, fallback string, strict bool) (map[stri
 		}
 		found[o.Namespace][o.Ref] = o
 	}
-	var volumes, gateways []*Object
+	var clusterScoped, gateways []*Object
 	for _, d := range documents {
 		if n := encryptedNode(d.Root); n != nil {
 			l.problems = append(l.problems, Problem{Severity: Invalid, Position: d.Position(n.Line),
@@ -65,8 +65,8 @@ func Load(documents []manifest.Document, fallback string, strict bool) (map[stri
 		}
 		switch o := l.load(d, fallback); {
 		case o == nil:
-		case o.Kind == PersistentVolume:
-			volumes = append(volumes, o)
+		case o.Kind == PersistentVolume || o.Kind == RuntimeClass:
+			clusterScoped = append(clusterScoped, o)
 		case o.Kind == Gateway: // one in another namespace is only read
 			if gateways = slices.Insert(gateways, 0, o); !strict || o.Namespace == fallback {
 				add(o)
@@ -77,8 +77,8 @@ func Load(documents []manifest.Document, fallback string, strict bool) (map[stri
 			add(o)
 		}
 	}
-	for _, v := range volumes {
-		for _, namespace := range volumeNamespaces(v, found, fallback) {
+	for _, v := range clusterScoped {
+		for _, namespace := range userNamespaces(v, found, fallback) {
 			copied := *v
 			copied.Namespace = namespace
 			add(&copied)
@@ -97,15 +97,20 @@ func Load(documents []manifest.Document, fallback string, strict bool) (map[stri
 	return byNamespace, l.problems
 }
 
-// volumeNamespaces returns where a PersistentVolume, which has no namespace, is stored: with its claims.
-func volumeNamespaces(v *Object, found map[string]map[Ref]*Object, fallback string) (namespaces []string) {
+// userNamespaces returns where an object without a namespace is stored: a PersistentVolume with its claims, and
+// a RuntimeClass with its pods.
+func userNamespaces(v *Object, found map[string]map[Ref]*Object, fallback string) (namespaces []string) {
 	if namespace := v.Root.Str("spec", "claimRef", "namespace"); dnsLabelShape().MatchString(namespace) {
 		return []string{namespace}
 	}
 	for namespace, objects := range found {
 		for _, o := range objects {
 			mayBind := func(template *manifest.Node) bool { return templateMayBind(o, template, v) }
-			if o.Kind == Claim && canBind(o, v) || slices.ContainsFunc(o.Root.All("spec", "volumeClaimTemplates"), mayBind) {
+			uses := o.Root.Get(o.Kind.templatePath()...).Str("spec", "runtimeClassName") == v.Name
+			if v.Kind == PersistentVolume {
+				uses = o.Kind == Claim && canBind(o, v) || slices.ContainsFunc(o.Root.All("spec", "volumeClaimTemplates"), mayBind)
+			}
+			if uses {
 				namespaces = append(namespaces, namespace)
 			}
 		}
@@ -251,7 +256,7 @@ var skippedKinds = map[string]string{
 	"Gateway GatewayClass IngressClass":                          "the cluster's ingress serves all routes",
 	"TCPRoute UDPRoute TLSRoute IngressRouteTCP IngressRouteUDP": "publish the port with a Service of type LoadBalancer",
 	"StorageClass":              "see `cluster storage class list`, and select a class with --storage-class",
-	"ResourceQuota LimitRange":  "set limits with `cluster namespace apply`, and resources in each container",
+	"ResourceQuota":             "set limits with `cluster namespace apply`",
 	"Endpoints EndpointSlice":   "use a Service of type ExternalName for an external host",
 	"CustomResourceDefinition":  "operators need a Kubernetes API server, such as that of k3s",
 	"ServiceMonitor PodMonitor": "add the targets to the configuration of Prometheus",

@@ -40,6 +40,8 @@ const (
 	DisruptionBudget      Kind = "PodDisruptionBudget"
 	NetworkPolicy         Kind = "NetworkPolicy"
 	Namespace             Kind = "Namespace"
+	LimitRange            Kind = "LimitRange"
+	RuntimeClass          Kind = "RuntimeClass"
 )
 
 // kindInfo describes a supported kind.
@@ -79,6 +81,8 @@ var kinds = map[Kind]kindInfo{
 	DisruptionBudget:      {"policy/v1", nil, []string{"policy/v1beta1"}, []string{"pdb"}},
 	NetworkPolicy:         {"networking.k8s.io/v1", nil, []string{"extensions/v1beta1"}, []string{"netpol", "networkpolicies"}},
 	Namespace:             {"v1", nil, nil, []string{"ns"}},
+	LimitRange:            {"v1", nil, nil, []string{"limits"}},
+	RuntimeClass:          {"node.k8s.io/v1", nil, []string{"node.k8s.io/v1beta1"}, []string{"runtimeclasses"}},
 }
 
 // workloadKinds are the kinds that become jobs. The first gets the plain job ID if several have one name.

@@ -44,7 +44,7 @@ func (c condition) write(b *hclblock.Block) *hclblock.Block {
 
 func (b *jobBuilder) placement() {
 	var conditions []condition
-	selector := b.pod.get("nodeSelector").labels()
+	selector := b.nodeSelector()
 	for _, label := range slices.Sorted(maps.Keys(selector)) {
 		conditions = append(conditions, isIn(label, []string{selector[label]}))
 	}

@@ -34,6 +34,7 @@ func (b *jobBuilder) translatePod() {
 	b.pod.get("resources").noEffect("set resources in each container")
 	b.fsGroup = b.pod.get("securityContext", "fsGroup").int(-1)
 	b.group.Set("labels", b.labels)
+	b.noteOverhead()
 
 	b.placement()
 	b.readVolumes()

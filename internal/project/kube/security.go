@@ -92,9 +92,7 @@ func (t *taskBuilder) namespaces(security field) {
 	if f := t.pod.get("hostUsers"); !f.boolOr(true) {
 		f.report(Unprotected, "user namespaces are not supported, so the containers have the host's user IDs: remove it, and set runAsUser")
 	}
-	if runtime := t.pod.get("runtimeClassName").str(); runtime != "nvidia" { // its device selects that one
-		t.config.Set("runtime", strings.Replace(runtime, "gvisor", "runsc", 1))
-	}
+	t.config.Set("runtime", t.runtime())
 	sysctls := map[string]string{}
 	for _, s := range security.get("sysctls").list() {
 		sysctls[s.get("name").required()] = s.get("value").str()

@@ -47,6 +47,8 @@ type Cluster struct {
 	StorageClasses  []string                     // their names
 	Counts          map[string]int               // of the deployed jobs, by ID
 	NamespaceLabels map[string]map[string]string // by namespace
+	// OlderJobs has the IDs of the deployed jobs that are not known to have the settings of podLevel.
+	OlderJobs map[string]bool
 	// KeepsRoutes means that the servers pass DeclaredRoutes to the ingress, so that no job has to deny the
 	// requests for a route without a backend.
 	KeepsRoutes bool
@@ -107,6 +109,8 @@ type translator struct {
 	claims      map[string]*claim
 	autoscalers map[Ref]*autoscaler // by their target
 	budgets     []*budget
+
+	containerLimits []field // the items of all LimitRanges
 }
 
 func (s *Source) newTranslator(record project.Record) *translator {
@@ -137,6 +141,8 @@ func (s *Source) Run(record project.Record) *Result {
 	t.each(t.readAutoscaler, Autoscaler)
 	t.each(t.readBudget, DisruptionBudget)
 	t.each(func(f field) { f.ignore("secrets", "automountServiceAccountToken", "imagePullSecrets") }, ServiceAccount)
+	t.each(t.readLimitRange, LimitRange)
+	t.each(t.readRuntimeClass, RuntimeClass)
 	t.each(readNamespace, Namespace)
 	for _, w := range t.workloads {
 		if t.jobID = w.object.JobID; s.Project == "" || s.Project == w.object.Project {

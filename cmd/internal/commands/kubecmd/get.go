@@ -180,7 +180,7 @@ func (s *session) printTables(items []item, withNamespace bool) {
 func (s *session) printManifests(items []item, single bool, format string) error {
 	list := &manifest.Node{Type: manifest.List}
 	for _, i := range items {
-		if i.Kind != kube.PersistentVolume && i.Kind != kube.Namespace {
+		if i.Kind != kube.PersistentVolume && i.Kind != kube.RuntimeClass && i.Kind != kube.Namespace {
 			i.root.Get("metadata").Put("namespace", manifest.NewString(i.namespace))
 		}
 		list.Items = append(list.Items, i.root)

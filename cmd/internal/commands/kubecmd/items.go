@@ -62,13 +62,19 @@ func (s *session) items(namespace string, f filter) (all []item, _ error) {
 func (s *session) podItem(p kubedeploy.Pod) item {
 	phase := cmp.Or(map[deploy.PodStatus]string{deploy.PodPending: "Pending", deploy.PodInitializing: "Pending", deploy.PodImageMissing: "Pending",
 		deploy.PodCompleted: "Succeeded", deploy.PodFailed: "Failed", deploy.PodStopped: "Failed", deploy.PodUnknown: "Unknown"}[p.Status], "Running")
+	spec, overhead := map[string]any{"nodeName": p.Alloc.NodeName}, map[string]string{}
+	for key, value := range p.Group.Meta {
+		if name, found := strings.CutPrefix(key, project.MetaKubeOverhead); found {
+			spec["overhead"], overhead[name] = overhead, value
+		}
+	}
 	return item{Ref: kube.Ref{Kind: kube.Pod, Name: p.Name}, namespace: p.Alloc.Namespace,
 		columns: [][2]string{{"Ready", fmt.Sprintf("%d/%d", p.Ready, p.Containers)}, {"Status", string(p.Status)}, {"Restarts", strconv.Itoa(p.Restarts)},
 			{"Age", termfmt.Duration(s.App.Now().Sub(time.Unix(0, p.Alloc.CreateTime)).Round(time.Second))}, {"Node", p.Alloc.NodeName}, {"Allocation", p.Alloc.ID.Short()}},
 		root: nodeOf(map[string]any{"apiVersion": "v1", "kind": "Pod",
 			"metadata": map[string]any{"name": p.Name, "uid": p.Alloc.ID, "labels": p.Group.Labels,
 				"ownerReferences": []map[string]any{{"kind": p.Owner.Kind, "name": p.Owner.Name, "controller": true}}},
-			"spec": map[string]any{"nodeName": p.Alloc.NodeName},
+			"spec": spec,
 			"status": map[string]any{"phase": phase, "containerStatuses": containerStatuses(p), "conditions": []map[string]string{
 				{"type": "Ready", "status": termfmt.Capitalize(strconv.FormatBool(p.IsReady()))}}}})}
 }

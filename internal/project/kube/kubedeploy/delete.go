@@ -125,6 +125,8 @@ func keepReason(o *kube.Object) string {
 	return "the data in the volumes may need its passwords"
 }
 
+var onlyRead = []kube.Kind{kube.ConfigMap, kube.Secret, kube.ServiceAccount, kube.Claim, kube.PersistentVolume, kube.LimitRange, kube.RuntimeClass}
+
 // removeObjects updates the jobs that lose a Service, a route or a policy. As in Kubernetes, pods keep
 // running without an object that they only read.
 func (d *Deployer) removeObjects(n *Namespace, stored, deleted []*kube.Object) {
@@ -132,7 +134,7 @@ func (d *Deployer) removeObjects(n *Namespace, stored, deleted []*kube.Object) {
 	var changes, followed []kube.Change
 	for _, o := range deleted {
 		c := kube.Change{Action: kube.Deleted, Old: o}
-		if changes = append(changes, c); !slices.Contains([]kube.Kind{kube.ConfigMap, kube.Secret, kube.ServiceAccount, kube.Claim, kube.PersistentVolume}, o.Kind) {
+		if changes = append(changes, c); !slices.Contains(onlyRead, o.Kind) {
 			followed = append(followed, c)
 		}
 	}

@@ -172,7 +172,7 @@ func (d *Deployer) IsInstalled(ctx context.Context, namespace, project string) (
 
 func (d *Deployer) readFacts(ctx context.Context, n *Namespace) error {
 	q := api.Query{Namespace: n.Name}
-	facts := kube.Cluster{Volumes: map[string]bool{}, Counts: map[string]int{}, NamespaceLabels: n.source.Cluster.NamespaceLabels}
+	facts := kube.Cluster{Volumes: map[string]bool{}, Counts: map[string]int{}, OlderJobs: map[string]bool{}, NamespaceLabels: n.source.Cluster.NamespaceLabels}
 	volumes, _, err := d.Client.Volumes(ctx, q)
 	if err != nil {
 		return fmt.Errorf("list volumes: %w", err)
@@ -200,14 +200,14 @@ func (d *Deployer) readFacts(ctx context.Context, n *Namespace) error {
 		if n.failed[id], err = d.hasFailed(ctx, stub); err != nil {
 			return fmt.Errorf("read the allocations of job %q: %w", id, err)
 		}
-		if stub.Type != cluster.JobTypeService || stub.Stop {
+		if facts.OlderJobs[id] = true; stub.Type != cluster.JobTypeService || stub.Stop {
 			continue
 		}
 		job, _, err := d.Client.Job(ctx, id, q)
 		if err != nil {
 			return fmt.Errorf("read job %q: %w", id, err)
 		}
-		facts.Counts[id] = job.TaskGroups[0].Count
+		facts.Counts[id], facts.OlderJobs[id] = job.TaskGroups[0].Count, !job.TaskGroups[0].Pod
 	}
 	maps.Copy(facts.Counts, n.counts)
 	n.source.Cluster = facts
