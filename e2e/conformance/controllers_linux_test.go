@@ -175,7 +175,7 @@ func daemonSets(s *scenario) {
 		s.expect("stops", s.reported("rollback-.* stop"), `\S+ v1 stop,\S+ broken stop`)
 	})
 	s.check("daemonset-selector", func() {
-		s.submit(daemon("colored", "v1", "nodeSelector: {color: blue}"))
+		s.apply(daemon("colored", "v1", "nodeSelector: {color: blue}"))
 		s.expect("pods", s.pods("colored"), "")
 		s.cluster("node", "meta", "apply", "-node-id", "b", "color=blue")
 		s.awaitPods("colored", `\S+ 1/1 Running 0 b`)
@@ -184,6 +184,9 @@ func daemonSets(s *scenario) {
 		s.apply(daemon("colored", "v1", "nodeSelector: {color: green}"))
 		s.awaitPods("colored", `\S+ 1/1 Running 0 b`)
 	})
+	s.apply(daemon("colored", "v1", "nodeSelector: {color: red}"))
+	s.expect("the pods without a selected node", s.pods("colored"), "")
+	s.fails("hostPID|pid_mode", daemon("forbidden", "v1", "nodeSelector: {color: red}", "hostPID: true"))
 }
 
 // scheduling accepts that apply refuses a pod which Kubernetes would leave pending.

@@ -44,6 +44,8 @@ type selectedJob struct {
 	dryRun    *api.JobPlanResponse
 	stored    *cluster.Variable // its variable in the cluster; empty if it needs none
 	external  map[string]string // has the values of its external secrets
+
+	selectsNoNode bool // see checkNodeSelector
 }
 
 // Check translates a project, and validates the jobs of the named services, or all. It needs no

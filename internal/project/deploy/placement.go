@@ -42,6 +42,9 @@ func (p *planner) checkPlacements(ctx context.Context) error {
 		if err := p.planPlacement(ctx, j); err != nil {
 			return err
 		}
+		if err := p.checkNodeSelector(ctx, j); err != nil {
+			return err
+		}
 		problems = append(problems, placementProblems(j, keptPorts, p.colocationNote(j)+p.pinNote(j))...)
 		for _, found := range j.dryRun.AllProblems() {
 			switch found.Code { // these concern nodes, so they are shown once
@@ -58,6 +61,32 @@ func (p *planner) checkPlacements(ctx context.Context) error {
 		return err
 	}
 	return p.checkCapacity(ctx)
+}
+
+// checkNodeSelector sets selectsNoNode for a DaemonSet that only its constraints keep off all nodes.
+func (p *planner) checkNodeSelector(ctx context.Context, j *selectedJob) error {
+	if j.Pods == "" || !isSelective(j.spec) || len(j.dryRun.FailedTGAllocs) > 0 {
+		return nil
+	}
+	group := j.spec.TaskGroups[0].Name
+	if j.dryRun.Annotations.DesiredTGUpdates[group] != (cluster.DesiredUpdates{}) {
+		return nil
+	}
+	trial := p.trialSpec(j)
+	trial.TaskGroups[0].Constraints = nil
+	anywhere, err := p.client.PlanJob(ctx, trial, false)
+	if err != nil {
+		return err
+	}
+	if j.selectsNoNode = anywhere.Annotations.DesiredTGUpdates[group].Place > 0 || len(anywhere.FailedTGAllocs) > 0; j.selectsNoNode {
+		p.warn(warning("DaemonSet %q selects no node, so it has no pods yet: label a node with `cluster node meta apply`", j.ID))
+	}
+	return nil
+}
+
+// isSelective reports whether the job is a system job whose first group has constraints.
+func isSelective(job *cluster.Job) bool {
+	return job.IsSystem() && len(job.TaskGroups[0].Constraints) > 0
 }
 
 // colocationNote explains why a writer of a shared volume has the constraints of other services, or is "".
@@ -172,7 +201,7 @@ func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) 
 	unplaceable := colocate.Unplaceable(j.dryRun, keptPorts)
 	for i := range j.spec.TaskGroups { // a system job has no failure if no node is eligible
 		g := &j.spec.TaskGroups[i]
-		if j.spec.IsSystem() && !j.spec.IsTemplate() && g.Count > 0 && j.dryRun.Annotations.DesiredTGUpdates[g.Name] == (cluster.DesiredUpdates{}) {
+		if j.spec.IsSystem() && !j.spec.IsTemplate() && !j.selectsNoNode && g.Count > 0 && j.dryRun.Annotations.DesiredTGUpdates[g.Name] == (cluster.DesiredUpdates{}) {
 			unplaceable = lists.AppendUnique(unplaceable, g.Name)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -90,4 +91,29 @@ services:
 		f.must(f.newRun().up())
 		f.expect("shop_data: ready on a", "shop_logs: ready on a", "shop_other: ready on b")
 	})
+}
+
+func TestDaemonSetIsCompleteWithoutSelectedNodes(t *testing.T) {
+	selective := &cluster.Job{Type: cluster.JobTypeSystem, TaskGroups: []cluster.TaskGroup{{Constraints: make([]cluster.Constraint, 1)}}}
+	pod := func(desired cluster.DesiredStatus, status cluster.ClientStatus) rollout.State {
+		var a api.AllocListStub
+		a.DesiredStatus, a.ClientStatus = desired, status
+		return rollout.State{Allocs: []api.AllocListStub{a}}
+	}
+	for name, c := range map[string]struct {
+		job   *cluster.Job
+		state rollout.State
+		want  bool
+	}{
+		"no pods":           {selective, rollout.State{}, true},
+		"a stopped pod":     {selective, pod(cluster.DesiredStop, cluster.ClientComplete), true},
+		"a stopping pod":    {selective, pod(cluster.DesiredStop, cluster.ClientRunning), false},
+		"a failed pod":      {selective, pod(cluster.DesiredRun, cluster.ClientFailed), false},
+		"no capacity":       {selective, rollout.State{Evals: []*cluster.Evaluation{{Status: cluster.EvalBlocked}}}, false},
+		"without selectors": {&cluster.Job{Type: cluster.JobTypeSystem, TaskGroups: make([]cluster.TaskGroup, 1)}, rollout.State{}, false},
+	} {
+		if got := selectsNoNode(c.job, &c.state); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
 }

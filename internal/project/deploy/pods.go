@@ -105,6 +105,9 @@ func (e *Engine) observePods(ctx context.Context, j *startingJob, s *rollout.Sta
 		wanted += j.job.TaskGroups[i].Count
 	}
 	if j.job.IsSystem() {
+		if selectsNoNode(j.job, s) {
+			return false
+		}
 		wanted = max(len(current), 1)
 	}
 	if j.job.IsTemplate() || wanted == 0 {
@@ -151,6 +154,14 @@ func (e *Engine) observePods(ctx context.Context, j *startingJob, s *rollout.Sta
 	}
 	e.reportProgress(j, service, progress.during(s.Deployment))
 	return !all
+}
+
+// selectsNoNode reports whether a DaemonSet with constraints has no pods, and the scheduler has none to place.
+func selectsNoNode(job *cluster.Job, s *rollout.State) bool {
+	return isSelective(job) && !slices.ContainsFunc(s.Evals, func(e *cluster.Evaluation) bool { return !e.Done() }) &&
+		!slices.ContainsFunc(s.Allocs, func(a api.AllocListStub) bool {
+			return !a.ClientStatus.Terminal() || a.DesiredStatus == cluster.DesiredRun
+		})
 }
 
 // failCrashLoops fails the jobs with a crash loop once no other job is left to wait for. Until then, and
