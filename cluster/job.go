@@ -315,6 +315,9 @@ type Task struct {
 	// TerminationLog is a file in the container to which the task can write why it exits. The text becomes
 	// part of its exit event. In a pod, it defaults to /dev/termination-log.
 	TerminationLog string `hcl:"termination_log" json:",omitempty"`
+	// TerminationLogFallback uses the end of the task's output if it fails with an empty termination log. Tokens
+	// that can read the job then see that output, even without the capability read-logs.
+	TerminationLogFallback bool `hcl:"termination_log_fallback" json:",omitempty"`
 	// Leader stops the group's other tasks when this task exits.
 	Leader bool `hcl:"leader"`
 	// ShutdownDelay is the delay between deregistering the task's services and sending the kill

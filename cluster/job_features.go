@@ -87,6 +87,9 @@ func (g *TaskGroup) level3Feature() string {
 		if g.Tasks[i].TerminationLog != "" {
 			return "termination_log"
 		}
+		if g.Tasks[i].TerminationLogFallback {
+			return "termination_log_fallback"
+		}
 		if name := g.Tasks[i].RestartPolicy.level3Feature(); name != "" {
 			return name
 		}

@@ -16,6 +16,7 @@ func TestGatedFeatureNamesEachNewSetting(t *testing.T) {
 		{group: `"Aliases": [{"Name": "web", "Ports": [{"Port": 80, "Sticky": true}]}],`, want: "sticky in an alias block"},
 		{group: `"Aliases": [{"Name": "first", "Index": 0}],`, want: "index in an alias block"},
 		{task: `"TerminationLog": "/why",`, want: "termination_log"},
+		{task: `"TerminationLogFallback": true,`, want: "termination_log_fallback"},
 		{task: `"VolumeMounts": [{"Volume": "v", "Subpath": "a"}],`, want: "subpath"},
 		{task: `"VolumeMounts": [{"Volume": "v", "Populate": true}],`, want: "populate"},
 		{task: `"Artifacts": [{"GetterSource": "image://files:1"}],`, want: "image:// artifacts"},

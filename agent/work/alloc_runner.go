@@ -518,7 +518,7 @@ func (r *allocRunner) waitTask(ctx context.Context, i int) {
 	var err error
 	r.runAsync(ctx, func() {
 		if exit, err = d.Wait(ctx, id); ctx.Err() == nil {
-			exit.Message = cmp.Or(exit.Message, r.terminationMessage(ctx, &rec, i, given))
+			exit.Message = cmp.Or(exit.Message, r.terminationMessage(ctx, &rec, i, exit, given))
 			r.checkAnonymousVolumes() // before the servers learn of the exit
 		}
 	}, func() {

@@ -71,14 +71,16 @@ func (s *taskSetup) mountsOver(name string) bool {
 	})
 }
 
-// terminationMessage returns the end of what the exited i-th task has written to its termination log. given
-// is what the task was started with, or nil if a previous agent started it.
-func (r *allocRunner) terminationMessage(ctx context.Context, rec *allocRecord, i int, given *render.Result) string {
-	spec := rec.spec(i)
-	if terminationLog(rec.group(), spec) == "" {
-		return ""
+// terminationMessage returns the end of what the exited i-th task has written to its termination log, or else
+// to its output. given is what the task was started with, or nil if a previous agent started it.
+func (r *allocRunner) terminationMessage(ctx context.Context, rec *allocRecord, i int, exit driver.Exit, given *render.Result) string {
+	spec, dir, text := rec.spec(i), r.node.allocDir(r.id), ""
+	if terminationLog(rec.group(), spec) != "" {
+		text = dir.ReadTerminationLog(spec.Name)
 	}
-	text := r.node.allocDir(r.id).ReadTerminationLog(spec.Name)
+	if text == "" && spec.TerminationLogFallback && !exit.Successful() {
+		text = dir.ReadLastOutput(spec.Name)
+	}
 	if text == "" {
 		return ""
 	}

@@ -36,12 +36,12 @@ func (b *jobBuilder) container(c field, initOrder int) *hclblock.Block {
 		c.get("name").fail("invalid name: use up to 63 lowercase letters, digits and dashes")
 	}
 	c.ignore("stdinOnce", "resizePolicy")
-	c.get("terminationMessagePolicy").noEffect("the message comes only from the termination log: see `cluster kube logs`", "File")
 	t.task = new(hclblock.Block).Block("task", t.taskName).Put("driver", "docker")
 	t.task.Put("grace_period", max(b.pod.get("terminationGracePeriodSeconds").seconds(30), time.Second))
 	if file := c.get("terminationMessagePath").str(); file != "" && file != cluster.DefaultTerminationLog && b.podRules {
 		t.task.Put("termination_log", path.Join("/", file))
 	}
+	t.task.Set("termination_log_fallback", c.get("terminationMessagePolicy").oneOf("File", "FallbackToLogsOnError") != "File" && b.podRules)
 	isSidecar := initOrder > 0 && restartsAlways(c)
 	if initOrder > 0 {
 		t.task.Block("lifecycle").Put("hook", "prestart").Put("order", initOrder).Set("sidecar", isSidecar)

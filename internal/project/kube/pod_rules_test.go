@@ -19,8 +19,9 @@ func TestPodRules(t *testing.T) {
 		{name: "CronJob with Replace", manifests: replacing, offline: true, want: want("stop_previous = true", "!prohibit_overlap")},
 		{name: "CronJob with Replace of version 0.4.0", manifests: replacing, want: want("prohibit_overlap = true", "!stop_previous")},
 		{name: "termination log", manifests: web("", "terminationMessagePath: /why"), offline: true, want: want(`termination_log = "/why"`)},
+		{name: "logs as the termination message", manifests: web("", "terminationMessagePolicy: FallbackToLogsOnError"), offline: true, want: want("termination_log_fallback = true")},
 		{name: "default termination log", manifests: web("", "terminationMessagePath: /dev/termination-log"), offline: true, want: want("!termination")},
-		{name: "jobs of version 0.4.0", manifests: recreate + workloadWith(StatefulSet, "db", "", "", "terminationMessagePath: /why") + workloadWith(Job, "once", "", "restartPolicy: Never,", ""),
+		{name: "jobs of version 0.4.0", manifests: recreate + workloadWith(StatefulSet, "db", "", "", "terminationMessagePath: /why, terminationMessagePolicy: FallbackToLogsOnError") + workloadWith(Job, "once", "", "restartPolicy: Never,", ""),
 			want: want("!pod =", "!strategy", "!termination", "!exponential")},
 		{name: "dnsPolicy Default", manifests: web("dnsPolicy: Default,", ""), want: want("warning …dnsPolicy: has no effect")},
 		{name: "dnsPolicy None without servers", manifests: web("dnsPolicy: None,", ""), want: want("invalid …at least one DNS server")},
@@ -38,7 +39,6 @@ func TestDifferencesFromKubernetesAreReported(t *testing.T) {
 		{name: "present optional volume", manifests: obj(Secret, "s", "") + mounting("secret: {secretName: s, optional: true}", "")},
 		{name: "service links", manifests: web("enableServiceLinks: true,", ""), want: want("warning …not in the environment")},
 		{name: "defaults", manifests: web("enableServiceLinks: false,", "terminationMessagePolicy: File")},
-		{name: "logs as the termination message", manifests: web("", "terminationMessagePolicy: FallbackToLogsOnError"), want: want("warning …only from the termination log")},
 		{name: "an API server's default", manifests: strings.Replace(lone, "spec: {", "spec: {enableServiceLinks: true, ", 1)},
 		{name: "deadline", manifests: strings.Replace(lone, "spec: {", "spec: {activeDeadlineSeconds: 5, ", 1), want: want("warning …has no deadline")},
 	})
