@@ -53,7 +53,7 @@ func deployments(s *scenario) {
 	s.respond(".* broken ready", 1)
 	s.apply(deployment("recreate", 2, "type: Recreate", "v1"), deployment("rolling", 2, "", "v1"), deployment("rollover", 1, surge, "v1"), deployment("proportional", 2, surge, "v1"))
 	s.check("recreate", func() {
-		s.apply(deployment("recreate", 2, "type: Recreate", "v2"))
+		s.updateWithSlowStop("recreate-.*", "rollover-.* ready", deployment("recreate", 2, "type: Recreate", "v2"))
 		s.expect("events", s.reported("recreate-.* (v1 stop|v2 start)"), `(\S+ v1 stop,){2}(\S+ v2 start,?){2}`)
 	})
 	s.check("rolling-update", func() {
@@ -128,7 +128,7 @@ func statefulSets(s *scenario) {
 		s.awaitEvents("burst-.* stop", 3)
 	})
 	s.check("statefulset-update", func() {
-		s.apply(set("updated", 3, "v2"))
+		s.updateWithSlowStop("updated-.*", "canary-0 v1 ready", set("updated", 3, "v2"))
 		s.apply(set("updated", 3, "v1"))
 		want := `(\S+ v1 start,){3}`
 		for _, versions := range [][2]string{{"v1", "v2"}, {"v2", "v1"}} {

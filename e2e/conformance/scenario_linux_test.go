@@ -36,6 +36,8 @@ type scenario struct {
 	inCheck   bool
 	applied   string // the output of each `kube apply` and `kube delete` so far
 
+	released chan struct{} // closed to send the held responses
+
 	mu        sync.Mutex
 	events    []event
 	responses []response
@@ -53,8 +55,11 @@ type response struct {
 	statuses []int
 }
 
-// never is the status of a response that is withheld.
-const never = -1
+// The statuses of responses that are withheld.
+const (
+	never = -1
+	held  = -2 // until scenario.released is closed
+)
 
 // mismatch is the panic of a failed step in a check.
 type mismatch string
@@ -62,7 +67,7 @@ type mismatch string
 func (b *testbed) newScenario(t *testing.T, namespace string) *scenario {
 	listener, err := b.outside.Listen(t.Context(), "tcp", net.JoinHostPort(b.outside.Address().String(), "0"))
 	must(t, err)
-	s := &scenario{testbed: b, t: t, namespace: namespace, server: listener.Addr().(*net.TCPAddr), timeout: waitTimeout}
+	s := &scenario{testbed: b, t: t, namespace: namespace, server: listener.Addr().(*net.TCPAddr), timeout: waitTimeout, released: make(chan struct{})}
 	server := &http.Server{Handler: s}
 	go server.Serve(listener)
 	s.cluster("namespace", "apply", namespace)
@@ -90,8 +95,11 @@ func (s *scenario) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	s.mu.Unlock()
-	if status == never {
+	switch status {
+	case never:
 		<-r.Context().Done()
+	case held:
+		<-s.released
 	}
 	fmt.Fprintln(w, status)
 }
@@ -201,6 +209,21 @@ func (s *scenario) awaitEvents(pattern string, count int) {
 func (s *scenario) awaitProbes(pattern string) {
 	s.t.Helper()
 	s.awaitEvents(pattern, len(s.matching(pattern))+5)
+}
+
+// updateWithSlowStop applies a manifest, and expects that no pod of version v2 starts while a pod that matches
+// the pattern is shutting down. clock is as for awaitProbes. A scenario can call it once.
+func (s *scenario) updateWithSlowStop(pods, clock, manifest string) {
+	s.t.Helper()
+	s.respond(pods+" v1 stop", held)
+	func() {
+		defer close(s.released)
+		s.submit(manifest)
+		s.awaitEvents(pods+" v1 stop", 1)
+		s.awaitProbes(clock)
+		s.expect("starts during a shutdown", s.reported(pods+" v2 start"), "")
+	}()
+	s.apply(manifest)
 }
 
 // run runs a command in the scenario's namespace, and returns all its output.

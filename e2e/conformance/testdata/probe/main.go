@@ -79,7 +79,6 @@ func exitOnSignal(server, version string) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	<-ctx.Done()
-	time.Sleep(time.Second) // a successor that does not wait for this pod reports its start first
 	report(server, version, "stop")
 	os.Exit(128 + int(syscall.SIGTERM))
 }
