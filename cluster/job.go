@@ -209,7 +209,7 @@ type TaskGroup struct {
 	Parallelism int `hcl:"parallelism" json:",omitempty"`
 	// Deadline is the time from the submission or launch of a batch job after which the group's
 	// unfinished allocations fail, and no further ones start. A new version of the job starts it again.
-	// 0 means no limit.
+	// A pod of a service job can have one too. 0 means no limit.
 	Deadline time.Duration `hcl:"deadline" json:",omitempty"`
 	// Consul holds Nomad's Consul settings, which are only stored.
 	Consul *Consul `hcl:"consul,block,replace"`

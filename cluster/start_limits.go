@@ -25,10 +25,14 @@ func (a *Allocation) UnblocksNextIndex() bool {
 // GroupDeadline returns the time at which the group's deadline passes, in unix nanoseconds by the
 // servers' clock, or 0 if it has none. Each version of the job has its own. It accepts a nil group.
 func (j *Job) GroupDeadline(g *TaskGroup) int64 {
-	if g == nil || g.Deadline <= 0 || j.Type != JobTypeBatch {
+	if g == nil || g.Deadline <= 0 || !j.allowsDeadline(g) {
 		return 0
 	}
 	return j.SubmitTime + min(int64(g.Deadline), math.MaxInt64-max(j.SubmitTime, 0))
+}
+
+func (j *Job) allowsDeadline(g *TaskGroup) bool {
+	return j.Type == JobTypeBatch || j.Type == JobTypeService && g.Pod
 }
 
 func (v *validator) updateStrategy(at Path, g *TaskGroup) {
@@ -49,7 +53,8 @@ func (v *validator) startLimits(at Path, g *TaskGroup) {
 	v.check(g.Parallelism >= 0, at.Field("parallelism"), "parallelism cannot be negative, got %d; 0 means no limit", g.Parallelism)
 	v.check(g.Parallelism == 0 || batch, at.Field("parallelism"), `parallelism can only be used with "batch" jobs; remove it`)
 	v.check(g.Deadline >= 0, at.Field("deadline"), "deadline cannot be negative, got %s; 0 means no limit", g.Deadline)
-	v.check(g.Deadline == 0 || batch, at.Field("deadline"), `deadline can only be used with "batch" jobs; remove it`)
+	v.check(g.Deadline == 0 || v.job.allowsDeadline(g), at.Field("deadline"),
+		`deadline can only be used with "batch" jobs, or with pod = true in a "service" job; remove it`)
 	if !g.Ordered {
 		return
 	}

@@ -19,6 +19,7 @@ func TestStartLimitsAreValidated(t *testing.T) {
 		{JobTypeBatch, TaskGroup{Deadline: -1}, "cannot be negative"},
 		{JobTypeSysBatch, TaskGroup{Parallelism: 1}, "can only be used"},
 		{JobTypeService, TaskGroup{Deadline: time.Hour}, "can only be used"},
+		{JobTypeService, TaskGroup{Deadline: time.Hour, Pod: true}, ""},
 		{JobTypeService, TaskGroup{Ordered: true, Update: rolling}, ""},
 		{JobTypeSystem, TaskGroup{Ordered: true, Update: rolling}, "can only be used"},
 		{JobTypeService, TaskGroup{Ordered: true, Update: &UpdateStrategy{}}, "requires deployments"},
@@ -79,6 +80,18 @@ func TestHeldBackAllocationsAreDiagnosed(t *testing.T) {
 		d := in.Diagnose()
 		if got := fmt.Sprintf("%s %s %d: %s", d.Condition, d.Code, d.Causes[0].Instances, d.Causes[0].Text); !strings.HasPrefix(got, c.want) {
 			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+func TestOnlyBatchGroupsAndServicePodsHaveADeadline(t *testing.T) {
+	for _, c := range []struct {
+		kind      string
+		pod, want bool
+	}{{JobTypeBatch, false, true}, {JobTypeService, true, true}, {JobTypeService, false, false}, {JobTypeSystem, true, false}} {
+		job, g := &Job{Type: c.kind}, &TaskGroup{Pod: c.pod, Deadline: 5}
+		if got := job.GroupDeadline(g) != 0; got != c.want {
+			t.Errorf("%+v: it has a deadline: %t", c, got)
 		}
 	}
 }

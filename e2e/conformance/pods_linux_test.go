@@ -253,6 +253,9 @@ func restarts(s *scenario) {
 		s.awaitEvents("deadline v1 start", 1)
 		s.submit(pod("deadline", "activeDeadlineSeconds: 5", serving("v1")))
 		s.awaitPods("deadline", `deadline 0/1 Error 0 \w`)
+		cause, _ := s.run("", "job", "why", "deadline") // its status is that of the job
+		s.expect("the cause", cause, `(?s).*deadline of 5s.*`)
+		s.expect("events", s.reported("deadline .*"), "deadline v1 start,deadline v1 stop")
 	})
 }
 

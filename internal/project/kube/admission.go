@@ -46,8 +46,8 @@ func (t *translator) warnOfOlderNodes(root field) {
 	}
 }
 
-// admits reports whether LimitRanges and RuntimeClasses apply to the job. Version 0.4.0 skipped them, so its
-// jobs get them with podRules. A new job gets them earlier, because its placement depends on them.
+// admits reports whether the job has podRules, or is about to get them. LimitRanges and RuntimeClasses apply
+// to such a job: version 0.4.0 skipped them, and a new job is placed before it gets podRules.
 func (b *jobBuilder) admits() bool {
 	return b.podRules || !b.Cluster.OlderJobs[b.job.ID] && !b.Cluster.hasOlderNodes()
 }

@@ -12,7 +12,10 @@ func TestPodRules(t *testing.T) {
 	recreate := workloadWith(Deployment, "web", "strategy: {type: Recreate},", "", "")
 	replacing := obj(CronJob, "tick", "spec: {schedule: '@daily', concurrencyPolicy: Replace, "+
 		"jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: main, image: 'app:1'}]}}}}}")
+	limited := obj(Pod, "p", "spec: {activeDeadlineSeconds: 5, containers: [{name: main, image: 'app:1'}]}")
 	play(t, []scenario{
+		{name: "deadline", manifests: limited, offline: true, want: want(` deadline = "5s"`, "!batch")},
+		{name: "deadline of version 0.4.0", manifests: limited, cluster: Cluster{OlderJobs: map[string]bool{"p": true}}, want: want("warning …activeDeadlineSeconds", "! deadline =")},
 		{name: "Recreate", manifests: recreate, offline: true, want: want("pod = true", `strategy = "recreate"`)},
 		{name: "Parallel StatefulSet", manifests: workloadWith(StatefulSet, "db", "podManagementPolicy: Parallel,", "", ""), offline: true, want: want(`strategy = "stateful"`, "!ordered")},
 		{name: "Job", manifests: workloadWith(Job, "once", "", "restartPolicy: Never,", ""), offline: true, want: want("pod = true", `attempts = 6 …"exponential" max_delay = "10m"`)},
@@ -40,7 +43,6 @@ func TestDifferencesFromKubernetesAreReported(t *testing.T) {
 		{name: "service links", manifests: web("enableServiceLinks: true,", ""), want: want("warning …not in the environment")},
 		{name: "defaults", manifests: web("enableServiceLinks: false,", "terminationMessagePolicy: File")},
 		{name: "an API server's default", manifests: strings.Replace(lone, "spec: {", "spec: {enableServiceLinks: true, ", 1)},
-		{name: "deadline", manifests: strings.Replace(lone, "spec: {", "spec: {activeDeadlineSeconds: 5, ", 1), want: want("warning …has no deadline")},
 	})
 }
 

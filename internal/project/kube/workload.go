@@ -185,7 +185,11 @@ func (b *jobBuilder) controller() {
 		b.reschedule(0)
 		b.group.Set("deadline", b.pod.get("activeDeadlineSeconds").seconds(0))
 	case kind == Pod:
-		b.pod.get("activeDeadlineSeconds").noEffect("a pod that always restarts has no deadline: set restartPolicy to OnFailure or Never")
+		if f := b.pod.get("activeDeadlineSeconds"); !b.admits() {
+			f.noEffect("the pod has the rules of version 0.4.0: upgrade all agents, and then delete the pod and apply it again")
+		} else if deadline := f.seconds(0); b.podRules {
+			b.group.Set("deadline", deadline)
+		}
 		b.update(1, true, 0, defaultProgressDeadline)
 	default:
 		if b.restart != "Always" {
