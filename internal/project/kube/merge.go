@@ -107,6 +107,9 @@ func (o *Object) UnlocksData(dataStays bool) bool {
 	return o.Kind == Secret && o.IsFromChart() && (dataStays || o.ExternalData)
 }
 
+// sharedKinds can be in the manifests of several projects. Such an object stays with the first.
+var sharedKinds = []Kind{Namespace, Gateway, LimitRange, RuntimeClass}
+
 func (m *Merged) apply(old *Object, o Object, options MergeOptions) Change {
 	change := Change{Action: Created, Old: old, New: &o}
 	o.Project, o.Chart = options.Project, o.IsFromChart()
@@ -114,7 +117,7 @@ func (m *Merged) apply(old *Object, o Object, options MergeOptions) Change {
 		rendered := o.Chart
 		o.State = old.State
 		o.Chart = o.Chart || rendered
-		if o.Project = cmp.Or(old.Project, options.Project); options.OwnProject && o.Project != options.Project && o.Kind != Namespace && o.Kind != Gateway {
+		if o.Project = cmp.Or(old.Project, options.Project); options.OwnProject && o.Project != options.Project && !slices.Contains(sharedKinds, o.Kind) {
 			m.Problems = append(m.Problems, Problem{Severity: Invalid, Position: o.Position(o.Root.Line), Key: o.Ref.String(),
 				Text: fmt.Sprintf("it belongs to project %q: pass -p %s, rename the object, or use another namespace", old.Project, old.Project)})
 		}

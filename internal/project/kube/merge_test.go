@@ -82,6 +82,13 @@ func TestProjects(t *testing.T) {
 	h.expect(c, MergeOptions{Project: "shop", OwnProject: true}, `configmap/c unchanged; it belongs to project "blog": pass -p blog, rename the object, or use another namespace`)
 }
 
+func TestProjectsCanRepeatALimitRangeOrRuntimeClass(t *testing.T) {
+	shared := obj(LimitRange, "a", "") + obj(RuntimeClass, "b", "handler: runc")
+	h := &history{T: t}
+	h.apply(shared, MergeOptions{Project: "blog"})
+	h.expect(shared, MergeOptions{Project: "shop", OwnProject: true}, "limitrange/a unchanged; runtimeclass/b unchanged")
+}
+
 func TestPruningKeepsNamespacesAndKeptObjects(t *testing.T) {
 	kept := strings.Replace(obj(ConfigMap, "kept", ""), "{name: kept}", "{name: kept, annotations: {helm.sh/resource-policy: keep}}", 1)
 	h := &history{T: t}
