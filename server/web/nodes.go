@@ -274,14 +274,27 @@ func (h *apiHandler) resumesAssignments(r *request) bool {
 // index from another epoch is ignored: a newer stop may have a lower index and would never be sent.
 func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	epoch := h.reconcileEpoch(r)
-	return readResult{[]state.Key{state.NodeAllocsKey(r.caller.Node), state.NodeKey(r.caller.Node)}, func(meta api.Meta) (any, error) {
+	keys := []state.Key{state.NodeAllocsKey(r.caller.Node), state.NodeKey(r.caller.Node)}
+	for alloc := range sn.AllocsByNode(r.caller.Node) {
+		if followsCurrentJob(alloc) {
+			keys = append(keys, state.JobKey(alloc.Namespace(), alloc.JobID()))
+		}
+	}
+	return readResult{keys, func(meta api.Meta) (any, error) {
 		response := api.SelfAllocsResponse{Epoch: epoch, Index: meta.Index, IDs: []cluster.ID{}}
 		if node := sn.Node(r.caller.Node); node != nil {
 			response.Ineligible = node.SchedulingEligibility == cluster.NodeIneligible
 		}
 		for alloc := range sn.AllocsByNode(r.caller.Node) {
 			response.IDs = append(response.IDs, alloc.ID)
-			if alloc.AllocModifyIndex > r.index {
+			changed := alloc.AllocModifyIndex
+			if followsCurrentJob(alloc) {
+				job := sn.Job(alloc.Namespace(), alloc.JobID())
+				if next := withCurrentTraffic(alloc, job); next != alloc {
+					alloc, changed = next, max(changed, job.JobModifyIndex)
+				}
+			}
+			if changed > r.index {
 				response.Changed = append(response.Changed, alloc)
 				if before := alloc.Details().PreviousAllocation; !before.IsZero() && alloc.IsPrestaged(sn.Alloc(before)) {
 					response.Standby = append(response.Standby, alloc.ID)
