@@ -185,6 +185,8 @@ type JobStep struct {
 	OneOff   bool    `json:",omitempty"` // the caller submits it afterwards
 	Outdated bool    `json:",omitempty"` // it has changed, but Request.NoRecreate keeps it as it is
 	Settled  bool    `json:",omitempty"` // it is unchanged, and its last change is complete
+	// Degraded means that the job already has pods without a node. It is awaited only if its pods are replaced.
+	Degraded bool `json:",omitempty"`
 
 	Digest        string // of Job.HCL
 	VariableIndex uint64 `json:",omitempty"` // the expected ModifyIndex of Job.Variable

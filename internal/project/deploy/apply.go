@@ -163,7 +163,12 @@ func (a *applier) startJobs(ctx context.Context) error {
 		if step.PruneSecrets && !a.options.DeferCleanup {
 			s.healthy = func(ctx context.Context) error { return a.pruneSecrets(ctx, j) }
 		}
-		if a.isAwaited(i) {
+		switch lacksPods := step.Degraded && !startsContainers(step); { // and would never become ready
+		case lacksPods && s.submit != nil:
+			if err := s.submit(ctx); err != nil {
+				return err
+			}
+		case !lacksPods && a.isAwaited(i):
 			all = append(all, s)
 		}
 	}

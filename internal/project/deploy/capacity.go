@@ -63,7 +63,7 @@ func (p *planner) demands(ctx context.Context) (all []demand, releases bool, err
 			if releases = releases || updates.Stop > 0; j.spec.IsBatch() {
 				continue
 			}
-			if updates.Place > 0 {
+			if updates.Place > 0 && !p.isDegraded(j) {
 				all = append(all, demand{j, g, int(updates.Place), g.Resources(), false})
 			}
 			if updates.DestructiveUpdate == 0 {

@@ -45,7 +45,13 @@ func (p *planner) checkPlacements(ctx context.Context) error {
 		if err := p.checkNodeSelector(ctx, j); err != nil {
 			return err
 		}
-		problems = append(problems, placementProblems(j, keptPorts, p.colocationNote(j)+p.pinNote(j))...)
+		placed := *j
+		if p.isDegraded(j) {
+			p.warn(warning("workload %q has pods without a node, so an update of its pods may have to wait: see `cluster job why%s %[1]s`", j.ID, p.namespaceArgument()))
+			placed.dryRun = new(*j.dryRun)
+			placed.dryRun.FailedTGAllocs = nil
+		}
+		problems = append(problems, placementProblems(&placed, keptPorts, p.colocationNote(j)+p.pinNote(j))...)
 		for _, found := range j.dryRun.AllProblems() {
 			switch found.Code { // these concern nodes, so they are shown once
 			case cluster.ProblemAllowCaps:
@@ -61,6 +67,14 @@ func (p *planner) checkPlacements(ctx context.Context) error {
 		return err
 	}
 	return p.checkCapacity(ctx)
+}
+
+// isDegraded reports whether a running workload already has pods without a node, as after the loss of the
+// node with a member's volume. That must not keep it, or other jobs, from being changed.
+func (p *planner) isDegraded(j *selectedJob) bool {
+	old := p.jobs[j.ID]
+	return j.Pods != "" && !j.spec.IsBatch() && !old.Stop && old.JobSummary != nil && len(j.dryRun.FailedTGAllocs) > 0 &&
+		old.JobSummary.Summary[j.spec.TaskGroups[0].Name].Queued > 0
 }
 
 // checkNodeSelector sets selectsNoNode for a DaemonSet that only its constraints keep off all nodes.

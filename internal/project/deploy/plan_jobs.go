@@ -132,7 +132,7 @@ func (p *planner) chooseAction(ctx context.Context, j *selectedJob, replaced, co
 	facts.StartOnly = facts.StartOnly || keep
 	action, restart := project.ChooseAction(facts)
 	step = describeStep(j, action, restart, allocs)
-	step.Outdated = keep
+	step.Outdated, step.Degraded = keep, p.isDegraded(j)
 	if action == project.ActionNone && !facts.StartOnly { // an earlier run may have submitted it without waiting
 		step.AwaitRollout, step.Settled = last.Status == cluster.DeploymentRunning, settled
 		step.PruneSecrets = step.AwaitRollout || j.spec.IsBatch() || last.Status == cluster.DeploymentSuccessful && !outdated

@@ -128,7 +128,7 @@ func (a applier) runWaves(ctx context.Context) error {
 	for i, wave := range waves {
 		err := a.store(ctx, func(o *kube.Object) bool { return o.Kind.IsWorkload() && !o.IsHook() && o.Wave() <= wave })
 		if err == nil {
-			err = a.runStage(ctx, Workloads, wave, !a.options.Detach || i < len(waves)-1 || a.count(PostHooks, 0) > 0)
+			err = a.runStage(ctx, Workloads, wave, !a.plan.deletes && (!a.options.Detach || i < len(waves)-1 || a.count(PostHooks, 0) > 0))
 		}
 		if err != nil {
 			return err

@@ -64,7 +64,7 @@ type volumeFilter func(namespace, project, volume string) bool
 
 // PlanDelete plans the deletion of objects and, with volumes, of their data. It writes nothing.
 func (d *Deployer) PlanDelete(ctx context.Context, selections []Selection, volumes bool) (*Plan, error) {
-	plan, removed := new(Plan), map[string][]*kube.Object{}
+	plan, removed := &Plan{deletes: true}, map[string][]*kube.Object{}
 	labels, err := d.namespaceLabels(ctx, nil)
 	if err != nil {
 		return nil, err

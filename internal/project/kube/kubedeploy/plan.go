@@ -34,7 +34,8 @@ type Plan struct {
 	// Confirmations must be agreed to before the plan is applied.
 	Confirmations []project.Confirmation
 
-	jobs project.Request
+	jobs    project.Request
+	deletes bool // it waits for no workload that only follows, so that a deletion also completes during an outage
 }
 
 // HasChanges reports whether the plan changes an object or a job.
