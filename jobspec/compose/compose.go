@@ -47,6 +47,8 @@ type Input struct {
 	UseIngress bool
 	// OneOff adds a batch job that runs a service once. It may be nil.
 	OneOff *OneOff
+	// StoredMounts has the content of files that are mounted like secrets, by the bind mount's source.
+	StoredMounts map[string]string
 }
 
 // Files gives access to local files. Paths have the forms that Input.Project uses.

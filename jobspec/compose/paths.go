@@ -77,7 +77,13 @@ func (t *translator) volumeRoot(source string) (root string) {
 func (t *taskBuilder) bindMount(at []string, m types.ServiceVolumeConfig) {
 	source := path.Clean(m.Source)
 	mustExist := m.Bind == nil || !bool(m.Bind.CreateHostPath)
+	content, isStored := t.StoredMounts[source]
 	switch root := t.volumeRoot(source); {
+	case isStored:
+		if !m.ReadOnly {
+			t.warn(at, "%s is a stored file, so it is mounted read-only: add :ro to the mount", source)
+		}
+		t.secretFile("files", types.FileReferenceConfig{Source: uniqueSlug(source, 40)}, types.FileObjectConfig{Content: content}, m.Target)
 	case len(source) > 1 && source[1] == ':' || strings.HasPrefix(source, `\\`):
 		t.fail(at, "%s is a Windows path, and nodes run Linux: use a relative path or a named volume", m.Source)
 	case t.staysInPlace(source) && t.canMountInPlace(m):

@@ -68,7 +68,8 @@ func (p *Project) findEncrypted() {
 		}
 		files := ServiceFiles(p.Project, s)
 		for _, file := range slices.Sorted(maps.Keys(files)) {
-			if readIfEncrypted((&projectdir.Files{Dir: p.WorkingDir}).Path(file)) != nil {
+			content, isStored := p.storedMounts[file]
+			if sops.IsFile([]byte(content)) || !isStored && readIfEncrypted((&projectdir.Files{Dir: p.WorkingDir}).Path(file)) != nil {
 				report(file, files[file]...)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -24,7 +25,7 @@ func (p *Project) readServiceFiles(names []string) {
 	}
 	for _, name := range names {
 		key := "env_file"
-		p.envFiles[name] = p.Services[name].EnvFiles
+		p.envFiles[name] = slices.DeleteFunc(slices.Clone(p.Services[name].EnvFiles), func(f types.EnvFile) bool { return strings.HasPrefix(f.Format, storedFormat) })
 		one, err := types.Project{Environment: p.Environment, Services: types.Services{name: p.Services[name]}}.WithServicesEnvironmentResolved(true)
 		if err = cmp.Or(checkEnvFiles(p.Services[name]), err); err == nil {
 			key = "label_file"
@@ -38,7 +39,7 @@ func (p *Project) readServiceFiles(names []string) {
 	}
 }
 
-// EnvFiles returns the env_file entries of an enabled service, which loading has merged into its environment.
+// EnvFiles returns the local env files of an enabled service, which loading has merged into its environment.
 func (p *Project) EnvFiles(service string) []types.EnvFile { return p.envFiles[service] }
 
 // parseRawEnv reads the format of `docker run --env-file`, which has no quoting or interpolation. A

@@ -37,6 +37,9 @@ type Options struct {
 	Services []string
 	Environ  []string
 	Stdin    io.Reader
+	// Stored has the items of a project's variable, and requires Dir. Its values override Environ and
+	// .env, and its files replace the local ones; see IsFileItem. Only Load reads it.
+	Stored map[string]string
 }
 
 // Project is a loaded project, with its paths in the form that package compose requires.
@@ -45,12 +48,15 @@ type Project struct {
 	Literals map[string]bool // see compose.Input
 	Warnings []string
 	Problems []compose.Problem // of single services, which must not be deployed
+	Missing  []MissingFile     // each is also a problem of the services that use it
 	sources  *sources
 	resolved *types.Project    // with absolute paths, and without the services of hooks
 	hooks    map[string]string // the service that has the pre_start hook, by the hook's own service
 
 	envFiles     map[string][]types.EnvFile // by service
 	encryptedEnv string                     // see encryptedEnvFile
+	stored       *storedItems
+	storedMounts map[string]string // see compose.Input
 }
 
 // Load reads a project.
@@ -131,7 +137,7 @@ func (p *Project) loadServices(ctx context.Context, o Options, more ...cli.Proje
 	if p.Project, err = options.LoadProject(ctx); err != nil && p.encryptedEnv != "" {
 		return errors.New(encryptedText(p.encryptedEnv))
 	} else if err != nil {
-		return p.sources.explain(err)
+		return p.sources.explainUnset(err, options.Environment)
 	}
 	for _, name := range o.Services {
 		if _, exists := p.AllServices()[name]; !exists {
@@ -143,10 +149,17 @@ func (p *Project) loadServices(ctx context.Context, o Options, more ...cli.Proje
 }
 
 func (p *Project) load(ctx context.Context, o Options) error {
+	p.stored = newStoredItems(o)
+	o, err := p.withStoredEnvironment(o)
+	if err != nil {
+		return err
+	}
 	if err := p.loadServices(ctx, o, cli.WithoutEnvironmentResolution, cli.WithoutLabelsResolution); err != nil {
 		return err
 	}
 	p.Literals = p.sources.literals()
+	p.stored.dir = p.WorkingDir
+	p.useStoredEnvFiles()
 	p.readServiceFiles(p.ServiceNames())
 
 	// The paths as they are written. $PWD is the customary way to write a relative one.
@@ -167,6 +180,7 @@ func (p *Project) load(ctx context.Context, o Options) error {
 	p.addHookServices(written)
 	p.restorePaths(written)
 	p.resolveContainerNames()
+	p.useStoredFiles()
 	p.findEncrypted()
 	return nil
 }

@@ -38,7 +38,7 @@ func (t *Translator) Translate(record project.Record) *project.Bundle {
 	}
 	in := compose.Input{Project: t.Project.Project, Literals: t.Literals, Files: t.Files, Record: record,
 		Offline: t.Offline, PathsAsVolumes: t.PathsAsVolumes, UseIngress: record.UseIngress, OneOff: t.OneOff,
-		Paths: t.Paths, ToVolumes: t.ToVolumes}
+		Paths: t.Paths, ToVolumes: t.ToVolumes, StoredMounts: t.storedMounts}
 	if !t.LocalNode.IsZero() {
 		in.Local = &compose.LocalNode{ID: t.LocalNode, RealPath: t.Files.RealPath}
 	}

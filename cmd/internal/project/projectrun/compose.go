@@ -13,13 +13,14 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/project/imagebuild"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
-	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/projectdir"
+	"github.com/cluster/cluster/server/api"
 )
 
 func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, error) {
@@ -30,8 +31,7 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 		}
 		o.Dir = filepath.Dir(o.Files[0])
 	}
-	o.Environ = []string{"PWD=" + o.Dir}
-	o.Environ = append(o.Environ, lists.KeyValues(r.values)...)
+	o.Environ, o.Stored = []string{"PWD=" + o.Dir}, r.values
 	loaded, err := composefile.Load(ctx, o)
 	if err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 	}
 	local := &projectdir.Files{Dir: loaded.WorkingDir, Checkout: true}
 	source := &composeSource{Translator: &composefile.Translator{Project: loaded, Files: local, Namespace: r.spec.Namespace}, inputs: map[string]string{}}
-	if problems := source.inspect(ctx, files); len(problems) > 0 {
+	if problems := append(r.missingFiles(loaded, files), source.inspect(ctx, files)...); len(problems) > 0 {
 		return nil, &project.InvalidError{Project: r.spec.Project, Problems: problems}
 	}
 	uploader := projectcli.Uploader{Context: r.command, Client: r.client, Namespace: r.spec.Namespace}
@@ -55,6 +55,25 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 	builder.Choice = "cluster"
 	return &services{run: r, builder: builder,
 		in: deploy.Input{Source: source, Files: local, Uploader: uploader, Builder: builder, CheckTasks: projectcli.TaskChecker(r.command)}}, nil
+}
+
+// missingFiles returns one problem for all files that are neither in the source nor stored, or none.
+func (r *run) missingFiles(p *composefile.Project, files *sourceFiles) []project.Problem {
+	if len(p.Missing) == 0 {
+		return nil
+	}
+	var names []string
+	args := []string{"-merge", "-raw", api.ProjectVariablePath(r.spec.Project)}
+	for _, file := range p.Missing {
+		name := file.Path
+		if relative, err := filepath.Rel(p.WorkingDir, name); err == nil && strings.HasPrefix(name, files.root+"/") {
+			name = project.DisplayPath(relative)
+		}
+		names, args = append(names, name), append(args, cluster.ShellWord(name)+"=@"+cluster.ShellWord(name))
+	}
+	return []project.Problem{{Position: p.Locate(p.Missing[0].Key), Fatal: true,
+		Text: fmt.Sprintf("the project's source lacks %s: on a host that has the files, run this in the Compose file's directory to store them: %s",
+			strings.Join(names, ", "), r.commandLine("var put", args...))}}
 }
 
 // composeSource is a Compose project whose images are built when their inputs change.
@@ -87,12 +106,16 @@ func (s *composeSource) problem(service, text string, key ...string) project.Pro
 		Position: s.Locate(append([]string{"services", service}, key...)), Key: "services." + service + "." + key[0]}
 }
 
-// inspect refuses files outside of the source, and identifies the inputs of the builds.
+// inspect refuses files outside of the source, notes the others as used, and identifies the inputs of
+// the builds.
 func (s *composeSource) inspect(ctx context.Context, files *sourceFiles) (problems []project.Problem) {
 	for _, name := range s.ServiceNames() {
 		paths := localPaths(s.Project, s.Services[name])
 		for _, path := range slices.Sorted(maps.Keys(paths)) {
-			if strings.HasPrefix(path, "~") || !files.contains(s.Files.Path(path)) {
+			if slices.ContainsFunc(s.Missing, func(m composefile.MissingFile) bool { return m.Path == s.Files.Path(path) }) {
+				continue
+			}
+			if files.used = append(files.used, s.Files.Path(path)); strings.HasPrefix(path, "~") || !files.contains(s.Files.Path(path)) {
 				problems = append(problems, s.problem(name, path+" is outside of the project's source, and files of the node cannot be read: "+
 					"add the file to the source, or store its content in the project's values", paths[path]...))
 			}

@@ -9,11 +9,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/jobfiles"
 	"github.com/cluster/cluster/internal/project/projectdir"
 	"github.com/cluster/cluster/internal/text/lazy"
@@ -28,6 +30,7 @@ type sourceFiles struct {
 	names  []string // relative to root; manifests can also be directories
 	// implied means that names are the usual files of dir, which the format's own loader selects from.
 	implied bool
+	used    []string // the absolute paths that the loaded files refer to
 }
 
 var composeNames = []string{"compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"}
@@ -91,26 +94,44 @@ func (s *sourceFiles) read(name string) []byte {
 	return text
 }
 
-// findLFSPointer returns a file of the project's directory that stands for one in Git LFS, or "".
-func (s *sourceFiles) findLFSPointer() (found string) {
+// findLFSPointers returns the files that stand for one in Git LFS, sorted and relative to root. It
+// searches the project's directory, its files, and the paths that those use.
+func (s *sourceFiles) findLFSPointers() []string {
 	const maxPointerSize = 1024
-	usesLFS := false
-	for dir := s.dir; !usesLFS; dir = filepath.Dir(dir) {
-		if usesLFS = bytes.Contains(s.read(filepath.Join(dir, ".gitattributes")), []byte("filter=lfs")); !usesLFS && dir == "." {
-			return ""
+	found, searched := map[string]bool{}, map[string]bool{}
+	local := projectdir.Files{Dir: s.root}
+	for _, path := range slices.Concat([]string{s.dir}, s.names, s.used) {
+		start, err := filepath.Rel(local.RealPath("."), local.RealPath(path))
+		if err != nil || !s.contains(path) {
+			continue
 		}
-	}
-	_ = fs.WalkDir(os.DirFS(s.root), s.dir, func(name string, entry fs.DirEntry, err error) error { // the loaders report errors
-		if err != nil || !entry.Type().IsRegular() {
+		_ = fs.WalkDir(os.DirFS(s.root), start, func(name string, entry fs.DirEntry, err error) error { // the loaders report errors
+			if err == nil && entry.IsDir() && searched[name] {
+				return fs.SkipDir
+			}
+			if searched[name] = true; err != nil || !entry.Type().IsRegular() {
+				return nil
+			}
+			if info, err := entry.Info(); err == nil && info.Size() <= maxPointerSize && bytes.HasPrefix(s.read(name), []byte("version https://git-lfs.")) {
+				found[name] = true
+			}
 			return nil
+		})
+	}
+	return slices.Sorted(maps.Keys(found))
+}
+
+// warnOfLFSPointers must follow the loading of the files.
+func (r *run) warnOfLFSPointers(files *sourceFiles) {
+	const maxWarnings = 10
+	names := files.findLFSPointers()
+	for i, name := range names[:min(len(names), maxWarnings)] {
+		text := "files in Git LFS are not fetched, so a service or a build that uses one gets only its pointer: commit it without LFS, or put it into an image"
+		if more := len(names) - maxWarnings; i == maxWarnings-1 && more > 0 {
+			text += fmt.Sprintf(" (%d more files are pointers too)", more)
 		}
-		if info, err := entry.Info(); err == nil && info.Size() <= maxPointerSize && bytes.HasPrefix(s.read(name), []byte("version https://git-lfs.")) {
-			found = name
-			return fs.SkipAll
-		}
-		return nil
-	})
-	return found
+		r.reporter.addProblem(project.Problem{Position: name, Text: text})
+	}
 }
 
 // text returns the content of the files, in which nothing is a secret.

@@ -155,10 +155,7 @@ func (r *run) open(ctx context.Context) (deployment, error) {
 	}
 	r.reporter.update(func(report *api.ProjectRunReportRequest) { report.Format = files.format })
 	r.reporter.hide(r.values, r.spec.Project+"\n"+r.spec.Namespace+"\n"+files.text())
-	if name := files.findLFSPointer(); name != "" {
-		r.reporter.addProblem(project.Problem{Position: name,
-			Text: "files in Git LFS are not fetched, so a service or a build that uses one gets only its pointer: commit it without LFS, or put it into an image"})
-	}
+	defer r.warnOfLFSPointers(files)
 	name, other := r.spec.Project, kube.EngineName(r.spec.Project)
 	var d deployment
 	switch files.format {

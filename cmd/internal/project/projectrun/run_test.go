@@ -131,13 +131,15 @@ func TestFilesOutsideOfSourceAreRefused(t *testing.T) {
 	expectRejected(t, "app/compose.yaml:4: "+refusal, "app/compose.yaml", web+"    volumes: ['./link:/a:ro']", "app/link", "->"+outside)
 	expectRejected(t, "app/compose.yaml:4: "+refusal, "app/compose.yaml", web+"    build: ../..")
 	expectRejected(t, "app/compose.yaml:4: ~/data is in a user's home directory…", "app/compose.yaml", web+"    volumes: ['~/data:/a']")
-	expectRejected(t, "app/compose.yaml:4: …app/missing.env", "app/compose.yaml", web+"    env_file: missing.env")
+	expectRejected(t, "app/compose.yaml:4: …./missing.env", "app/compose.yaml", web+"    env_file: missing.env")
 }
 
 func TestEncryptedSourceIsRejected(t *testing.T) {
 	const value = "ENC[AES256_GCM,data:eA==,iv:eA==,tag:eA==,type:str]"
 	expectRejected(t, "app/compose.yaml:4: app/a.env is still encrypted with SOPS: the cluster has no key…the project's values",
 		"app/compose.yaml", web+"    env_file: a.env", "app/a.env", "A="+value+"\nsops_mac="+value)
+	expectRejected(t, "app/a.yaml:4: this value is still encrypted with SOPS: the cluster has no key…`cluster kube create secret`",
+		"app/a.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: a}\nstringData: {a: '"+value+"'}\n")
 }
 
 func TestValuesAreNeverPrinted(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/internal/text/lazy"
 	"github.com/cluster/cluster/server/api"
 )
@@ -30,14 +31,22 @@ type cleaner struct {
 // newCleaner hides no value that the public text has, because replacing it would give it away.
 func newCleaner(root string, values map[string]string, public string) cleaner {
 	names := map[string]string{} // by the text to hide
-	for _, name := range slices.Sorted(maps.Keys(values)) {
-		quoted := strconv.Quote(values[name])
-		for _, text := range append(strings.Split(values[name], "\n"), values[name], quoted[1:len(quoted)-1]) {
-			if text = strings.TrimSpace(text); len(text) >= minSecretLength && !strings.Contains(public, text) {
-				names[text] = name
+	hide := func(values map[string]string) {
+		for _, name := range slices.Sorted(maps.Keys(values)) {
+			quoted := strconv.Quote(values[name])
+			for _, text := range append(strings.Split(values[name], "\n"), values[name], quoted[1:len(quoted)-1]) {
+				if text = strings.TrimSpace(text); len(text) >= minSecretLength && !strings.Contains(public, text) {
+					names[text] = name
+				}
 			}
 		}
 	}
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		if composefile.IsFileItem(key) {
+			hide(composefile.StoredEntries(values[key]))
+		}
+	}
+	hide(values)
 	var pairs []string
 	for _, text := range slices.SortedFunc(maps.Keys(names), func(a, b string) int { return cmp.Or(len(b)-len(a), cmp.Compare(a, b)) }) {
 		pairs = append(pairs, text, "${"+names[text]+"}")
@@ -131,7 +140,9 @@ var remedies = []struct {
 }{
 	{lazy.Regexp(`set it in \.env or the environment|export it, or add it to \.env`), "add it to the project's values, or to .env"},
 	{lazy.Regexp(`: -var \S+=VALUE, a -var-file, or the environment variable CLUSTER_VAR_\S+\.`), ": add it to the project's values, or to a file NAME.vars.hcl."},
+	{lazy.Regexp(`(this value is still encrypted with SOPS: .*)store the values in a variable`), "${1}create the Secret with `cluster kube create secret`"},
 	{lazy.Regexp(`store the values in a variable`), "add its content to the project's values"},
+	{lazy.Regexp(`(an empty directory is mounted: create it) if`), "$1, or store the file in the project's values, if"},
 	{lazy.Regexp("decrypt it with `sops decrypt` before deploying, or "), "the cluster has no key for it, so remove it and "},
 	{lazy.Regexp("apply (it|its chart) with `cluster kube apply -p (\\S+) --chart ([^`]*)`"), "render $1 with `helm template $2 $3`, and commit the result to a directory of its own"},
 	{lazy.Regexp("apply it with `cluster kube apply -k ([^`]*)`"), "render it with `kustomize build $1`, and commit the result to a directory of its own"},

@@ -1,0 +1,104 @@
+package projectrun
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+func TestRejectionHasOneCommandForAllMissingFiles(t *testing.T) {
+	expectRejected(t, "app/compose.yaml:4: the project's source lacks ./web.env, ../my db.env, /srv/absent/key, ./app.conf: …"+
+		"`cluster var put -merge -raw projects/shop ./web.env=@./web.env '../my db.env'=@'../my db.env' /srv/absent/key=@/srv/absent/key ./app.conf=@./app.conf`",
+		"app/compose.yaml", web+`    env_file: [web.env, {path: optional.env, required: false}]
+    secrets: [key]
+    configs: [app]
+  worker: {image: app, env_file: [web.env, ../my db.env]}
+  tool: {image: app, env_file: tool.env, profiles: [tools]}
+secrets: {key: {file: /srv/absent/key}, unused: {file: unused}}
+configs: {app: {file: app.conf}}`)
+}
+
+func TestUnsetVariablesAreNamedWithTheirLines(t *testing.T) {
+	expectRejected(t, "app/compose.yaml:5: invalid spec: :/data: empty section between colons, because the variable DATA is not set…"+
+		"unset variables: NAME (app/compose.yaml:4), DATA (app/compose.yaml:5): for each, add it to the project's values",
+		"app/compose.yaml", web+"    hostname: $NAME${TAG}${OPTIONAL:-}$$ESCAPED\n    volumes: ['${DATA}:/data']\n")
+	expectRejected(t, "…unset variables: A (app/compose.yaml:4), B (app/compose.yaml:5)",
+		"app/compose.yaml", web+"    hostname: ${A:?}\n    user: ${B?}\n")
+}
+
+// openStored loads a project whose variable has the items, besides those of newTestRun.
+func openStored(t *testing.T, items map[string]string, files ...string) (*run, *project.Bundle) {
+	t.Helper()
+	r := newTestRun(t, writeSource(t, files...), api.ProjectRunSpec{Env: items})
+	d, err := r.open(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := d.(*services).in.Source.Translate(project.Record{}.Clone())
+	if i := slices.IndexFunc(b.Problems, func(p project.Problem) bool { return p.Fatal }); i >= 0 {
+		t.Fatal(b.Problems[i])
+	}
+	return r, b
+}
+
+// expectItems checks the values in the variable of each job, and that no job has them itself.
+func expectItems(t *testing.T, b *project.Bundle, want map[string]string) {
+	t.Helper()
+	for _, job := range b.Jobs {
+		var values []string
+		for _, item := range job.Items {
+			if values = append(values, item.Value); strings.Contains(string(job.HCL), item.Value) {
+				t.Errorf("job %s contains %q", job.ID, item.Value)
+			}
+		}
+		if slices.Sort(values); strings.Join(values, " ") != want[job.ID] || len(job.Files) > 0 {
+			t.Errorf("job %s has the values %q and ships %v, want only %q", job.ID, values, job.Files, want[job.ID])
+		}
+	}
+}
+
+func TestValuesStandInOnlyForRequiredDotEnv(t *testing.T) {
+	_, b := openStored(t, map[string]string{"./db.env": "A=of-db"}, "compose.yaml", web+`    env_file: .env
+  db: {image: app, env_file: db.env}
+  cache: {image: app, env_file: [{path: .env, required: false}]}`)
+	expectItems(t, b, map[string]string{"shop-web": password + " stored", "shop-db": "of-db"})
+
+	_, b = openStored(t, nil, "compose.yaml", web+"    env_file: .env", ".env", "A=committed")
+	expectItems(t, b, map[string]string{"shop-web": "committed"})
+}
+
+func TestStoredFilesReachOnlyTheirServices(t *testing.T) {
+	r, b := openStored(t, map[string]string{".env": "A=of-dotenv\nTAG=overridden", "./db.env": "B=${A}-too", "./raw.env": "C='$raw'", "secrets/key": "of-secret",
+		"./app.conf": "of-config", "./mounted.yml": "of-mount", "./typo.env": "D=unused"},
+		".env", "A=committed\nE=committed", "compose.yaml", web+`    env_file: .env
+  db: {image: app, env_file: [db.env, {path: raw.env, format: raw}]}
+  api: {image: app, environment: {F: $A$E}, secrets: [key], configs: [app], volumes: ["./mounted.yml:/etc/app.yml:ro"]}
+secrets: {key: {file: ./secrets/key}}
+configs: {app: {file: app.conf}}`)
+	expectItems(t, b, map[string]string{"shop-web": "of-dotenv stored", "shop-db": "'$raw' of-dotenv-too", "shop-api": "of-config of-dotenv of-mount of-secret"})
+	text, _ := json.Marshal(r.reporter.snapshot().Detail.Problems)
+	if strings.Count(string(text), "is not used") != 1 || !strings.Contains(string(text), "./typo.env is not used") {
+		t.Errorf("problems = %s, want ./typo.env as the only unused file", text)
+	}
+}
+
+func TestStoredFilesAreNeverPrinted(t *testing.T) {
+	for content, want := range map[string]string{
+		"PORT='top-secret' # comment": "${PORT}",
+		"A=1\nPORT=\"top-secret":      "./.env has an invalid entry in line 2",
+		"PORT=x\nA=top$secret":        "./.env uses a variable that is not set",
+	} {
+		ports := map[bool]string{true: "    ports: ['$PORT:80']"}[strings.HasPrefix(want, "$")]
+		r := newTestRun(t, writeSource(t, "compose.yaml", web+ports), api.ProjectRunSpec{Env: map[string]string{"./.env": content}})
+		if _, err := r.open(t.Context()); err != nil {
+			r.reject(err)
+		}
+		if text, _ := json.Marshal(r.reporter.snapshot()); strings.Contains(string(text), "secret") || !strings.Contains(string(text), want) {
+			t.Errorf("report = %s, want %q and no value", text, want)
+		}
+	}
+}

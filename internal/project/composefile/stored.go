@@ -1,0 +1,212 @@
+// This file lets stored files stand in for those that a repository lacks, such as an .env file that
+// Git ignores. Their content stays in memory.
+
+package composefile
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/dotenv"
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/projectdir"
+)
+
+// IsFileItem reports whether an item of Options.Stored is a file. Its key is then the file's path.
+func IsFileItem(key string) bool { return strings.HasPrefix(key, ".") || strings.Contains(key, "/") }
+
+// MissingFile is an env_file, secret or config of an enabled service that neither exists nor is stored.
+type MissingFile struct {
+	Path string   // absolute
+	Key  []string // where the Compose files name it
+}
+
+// storedItems is Options.Stored during a load.
+type storedItems struct {
+	dir    string
+	items  map[string]string
+	values map[string]string // the items that are not files
+	keys   map[string]string // of the files, by absolute path
+	used   map[string]bool   // by key
+}
+
+func newStoredItems(o Options) *storedItems {
+	s := &storedItems{dir: o.Dir, items: o.Stored, values: map[string]string{}, keys: map[string]string{}, used: map[string]bool{}}
+	for _, key := range slices.Sorted(maps.Keys(o.Stored)) {
+		if IsFileItem(key) {
+			s.keys[s.path(key)] = key
+		} else {
+			s.values[key] = o.Stored[key]
+		}
+	}
+	return s
+}
+
+func (s *storedItems) path(name string) string {
+	return filepath.Clean((&projectdir.Files{Dir: s.dir}).Path(name))
+}
+
+// find returns the key of a file's item, or "", and notes that it is used.
+func (s *storedItems) find(name string) string {
+	key := s.keys[s.path(name)]
+	s.used[key] = true
+	return key
+}
+
+func (s *storedItems) isMissing(name string) bool {
+	return name != "" && (&projectdir.Files{Dir: s.dir}).Kind(name) == project.Missing
+}
+
+// withStoredEnvironment adds the stored values, and those of a stored .env file, to the environment
+// for interpolation.
+func (p *Project) withStoredEnvironment(o Options) (Options, error) {
+	o.Environ = slices.Concat(o.Environ, lists.KeyValues(p.stored.values))
+	key := p.stored.find(dotenv.DotEnv)
+	if key == "" {
+		return o, nil
+	}
+	values := map[string]string{}
+	err := p.parseStored(key, "", values, types.NewMapping(o.Environ).Resolve)
+	o.Environ, o.EnvFiles = append(lists.KeyValues(values), o.Environ...), []string{os.DevNull}
+	return o, err
+}
+
+var lineInError = regexp.MustCompile(`(?:: line |:)(\d+): `)
+
+// parseStored adds the entries of a stored env file to values. It replaces the library's errors and
+// warnings, which quote parts of the file.
+func (p *Project) parseStored(key, format string, values map[string]string, lookup dotenv.LookupFn) error {
+	before := len(p.Warnings)
+	err := dotenv.ParseWithFormat(strings.NewReader(strings.TrimPrefix(p.stored.items[key], "\ufeff")), key, values, lookup, format)
+	if len(p.Warnings) > before {
+		p.Warnings = lists.AppendUnique(p.Warnings[:before], "the stored file "+key+" uses a variable that is not set, so that part is empty: "+
+			"set the variable, or put values with a literal $ in single quotes")
+	}
+	if err == nil {
+		return nil
+	}
+	place := ""
+	if found := lineInError.FindStringSubmatch(err.Error()); found != nil {
+		place = " in line " + found[1]
+	}
+	return fmt.Errorf("the stored file %s has an invalid entry%s: check its names, quotes and variables, and store it again", key, place)
+}
+
+// storedFormat starts the format of an env_file entry that is not read from its path.
+const storedFormat = "stored "
+
+// useStoredEnvFiles redirects the env_file entries of the enabled services.
+func (p *Project) useStoredEnvFiles() {
+	for _, name := range p.ServiceNames() {
+		all := [][]types.EnvFile{p.Services[name].EnvFiles}
+		for _, hook := range p.Services[name].PreStart {
+			all = append(all, hook.EnvFiles)
+		}
+		for _, files := range all {
+			for i, file := range files {
+				if parse := p.storedEnvParser(file); parse != nil {
+					files[i] = types.EnvFile{Path: os.DevNull, Format: storedFormat + file.Format + " " + file.Path}
+					dotenv.RegisterFormat(files[i].Format, parse) // under logMu
+				} else if bool(file.Required) && p.stored.isMissing(file.Path) {
+					p.addMissing(file.Path, "services", name, "env_file")
+				}
+			}
+		}
+	}
+}
+
+// storedEnvParser returns the parser that stands in for an env file, or nil. The values belong to
+// the project's .env file, so no other file gets them.
+func (p *Project) storedEnvParser(file types.EnvFile) dotenv.Parser {
+	s := p.stored
+	key, isDotEnv := s.find(file.Path), file.Path == s.path(dotenv.DotEnv)
+	if key == "" && !(isDotEnv && bool(file.Required) && len(s.values) > 0 && s.isMissing(file.Path)) {
+		return nil
+	}
+	return func(_ io.Reader, _ string, values map[string]string, lookup func(string) (string, bool)) error {
+		if key == "" {
+			maps.Copy(values, s.values)
+			return nil
+		}
+		own := map[string]string{}
+		err := p.parseStored(key, file.Format, own, func(name string) (string, bool) {
+			value, set := lookup(name)
+			if _, redefined := own[name]; !set && !redefined {
+				value, set = values[name] // from the service's earlier files
+			}
+			return value, set
+		})
+		for name, value := range own {
+			if override, set := s.values[name]; set && isDotEnv {
+				value = override
+			}
+			values[name] = value
+		}
+		return err
+	}
+}
+
+// useStoredFiles gives the enabled services the stored files that they mount. Those reach a task through
+// its job's variable, like secrets from the environment.
+func (p *Project) useStoredFiles() {
+	redirect := func(section, name string, source types.FileObjectConfig, required bool) types.FileObjectConfig {
+		if key := p.stored.find(source.File); key != "" && source.File != "" {
+			source.File, source.Environment, p.Environment[key] = "", key, p.stored.items[key]
+		} else if required && p.stored.isMissing(source.File) {
+			p.addMissing(source.File, section, name, "file")
+		}
+		return source
+	}
+	p.storedMounts = map[string]string{}
+	for _, name := range p.ServiceNames() {
+		s := p.Services[name]
+		for i, use := range slices.Concat(s.Secrets, cmp.Or(s.Build, new(types.BuildConfig)).Secrets) {
+			if secret, defined := p.Secrets[use.Source]; defined {
+				required := i < len(s.Secrets) || s.Image == "" // an image with a name may be pulled, not built
+				p.Secrets[use.Source] = types.SecretConfig(redirect("secrets", use.Source, types.FileObjectConfig(secret), required))
+			}
+		}
+		for _, use := range s.Configs {
+			if config, defined := p.Configs[use.Source]; defined {
+				p.Configs[use.Source] = types.ConfigObjConfig(redirect("configs", use.Source, types.FileObjectConfig(config), true))
+			}
+		}
+		for source, at := range ServiceFiles(p.Project, s) {
+			if key := p.stored.find(source); key != "" && at[0] == "volumes" {
+				p.storedMounts[source] = p.stored.items[key]
+			}
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(p.stored.items)) {
+		if IsFileItem(key) && !p.stored.used[key] {
+			p.Warnings = append(p.Warnings, "the stored file "+key+" is not used: name it by the path that an env_file, secret, config or "+
+				"bind mount has, relative to the project's directory, or delete the item")
+		}
+	}
+}
+
+func (p *Project) addMissing(name string, key ...string) {
+	path := p.stored.path(name)
+	if !slices.ContainsFunc(p.Missing, func(m MissingFile) bool { return m.Path == path }) {
+		p.Missing = append(p.Missing, MissingFile{path, key})
+	}
+}
+
+// StoredEntries returns the values in a stored file, by name, as far as it can be read as an env file.
+func StoredEntries(text string) map[string]string {
+	values, ignored := map[string]string{}, []string(nil)
+	_ = collectWarnings(&ignored, func() error { // Load reports the errors of env files
+		return dotenv.ParseWithFormat(strings.NewReader(strings.TrimPrefix(text, "\ufeff")), "", values, types.Mapping{}.Resolve, "")
+	})
+	return values
+}
