@@ -68,6 +68,7 @@ const (
 	ProblemCertificateMissing  ProblemCode = "certificate-missing"
 	ProblemNotificationFailed  ProblemCode = "notification-failed"
 	ProblemSyncFailed          ProblemCode = "sync-failed"
+	ProblemSyncIncomplete      ProblemCode = "sync-incomplete"
 	ProblemSyncStale           ProblemCode = "sync-stale"
 	ProblemSyncWaiting         ProblemCode = "sync-waiting"
 	ProblemImageUpdate         ProblemCode = "image-update"

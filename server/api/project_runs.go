@@ -100,7 +100,7 @@ type ProjectRunOptions struct {
 	Confirmed []ProjectConfirmation `json:",omitempty"`
 	// ConfirmedCommit is the commit whose plan had those questions. They do not count for another.
 	ConfirmedCommit string `json:",omitempty"`
-	Reseed          bool   `json:",omitempty"` // copy changed files into their volumes again
+	Reseed          bool   `json:",omitempty"` // copy changed files into their volumes again, and replace the Secrets of charts
 	Rebuild         bool   `json:",omitempty"` // build images even if their inputs are unchanged
 	Pull            bool   `json:",omitempty"` // use the newest digest of each tag
 	// Images has, for RunImages, the new digest of each image name.
@@ -158,7 +158,23 @@ type ProjectRunResult struct {
 	// OutOfSync has a sentence for each part of the source that a successful run has left unapplied, such
 	// as a stopped service, a job that is not pruned, or a changed file whose copy is in a volume.
 	OutOfSync []string `json:",omitempty"`
+	// Undeployed names the files and objects among those whose new content waits for a person.
+	Undeployed []string `json:",omitempty"`
+
+	// Awaits is set if a rejection can have a cause outside the source. A repository's is then retried.
+	Awaits RejectionCause `json:",omitempty"`
+	// Unchanged marks a sync that was skipped, because it had the inputs of the one before it, whose result holds.
+	Unchanged bool `json:",omitempty"`
 }
+
+// RejectionCause is what can make a rejected source deployable without a change to it.
+type RejectionCause string
+
+// The causes.
+const (
+	CauseImage   RejectionCause = "image"   // a registry lacks an image, which CI may still be building
+	CauseCluster RejectionCause = "cluster" // such as a node, an allowance, a port or a Secret
+)
 
 // ProjectRunDetail is what a run has printed and planned. It can quote the source, and is stored encrypted.
 type ProjectRunDetail struct {
@@ -203,6 +219,8 @@ const MaxRunReport = 128 << 10
 type ProjectRunReportRequest struct {
 	ProjectRunResult
 	Detail ProjectRunDetail
+	// Inputs is a digest of all that a sync has read, including secrets. It is stored encrypted.
+	Inputs string `json:",omitempty"`
 }
 
 // ProjectRunSpec tells a run's task what to do. It has no credentials.
@@ -217,6 +235,8 @@ type ProjectRunSpec struct {
 	// that preceded it.
 	Baseline map[string]ProjectJobVersion `json:",omitempty"`
 	Commit   *GitCommit                   `json:",omitempty"` // set by the node, which fetches it
+	// HeldInputs are ProjectRunReportRequest.Inputs that must not be deployed again, or "".
+	HeldInputs string `json:",omitempty"`
 }
 
 // ProjectRunInput is what a node needs to start a run's task.

@@ -179,7 +179,7 @@ func showProject(v *pageRequest) error {
 	if at := slices.IndexFunc(project.Runs, func(r api.ProjectRun) bool { return !r.State.Done() }); at >= 0 {
 		p.Active = &project.Runs[at]
 	}
-	if at := slices.IndexFunc(project.Runs, func(r api.ProjectRun) bool { return r.Kind != api.RunDiff }); at >= 0 {
+	if at := slices.IndexFunc(project.Runs, func(r api.ProjectRun) bool { return r.Kind != api.RunDiff && !r.Unchanged }); at >= 0 {
 		p.Latest, p.IsWaiting = &project.Runs[at], project.Runs[at].State == api.RunWaiting
 	}
 	for _, problem := range project.Problems {

@@ -16,6 +16,9 @@ import (
 // staleAfter is how long polls and runs may fail for reasons outside the source, before that is a problem.
 const staleAfter = 3 * time.Minute
 
+// imageWait is how long an automatic sync may wait for an image that CI builds from the same commit.
+const imageWait = 15 * time.Minute
+
 func (f *finder) findProjectProblems() {
 	for _, p := range projects.All(f.Snapshot, cluster.AllNamespaces) {
 		if p.Settings == nil {
@@ -55,7 +58,7 @@ func (f *finder) findStaleSync(p *projects.Project) {
 	f.add(p.Key.String(), problem)
 }
 
-// findFailedRun adds a problem for each failed run, so that each is announced. It lasts until the next run
+// findFailedRun adds a problem for each failed or incomplete run, so that each is announced. It lasts until the next run
 // ends, or a user deploys or rolls back. The problem has no text of a commit but its hash.
 func (f *finder) findFailedRun(p *projects.Project, run *projects.Run, noun string) {
 	if run == nil || projects.ReadHistory(f.Snapshot, p.Key).HasDeploymentAfter(run.EndTime) {
@@ -65,8 +68,18 @@ func (f *finder) findFailedRun(p *projects.Project, run *projects.Run, noun stri
 	if run.Commit != nil {
 		subject += " to commit " + api.ShortHash(run.Commit.Hash)
 	}
-	problem.Detail, problem.Since = run.Message, run.EndTime
+	problem.Detail, problem.Since = run.Message, cmp.Or(run.Since, run.EndTime)
+	key, lasted := cmp.Or(run.Subject(), run.ID), f.Now.Sub(problem.Since)
+	if run.Awaits == api.CauseImage && run.Commit != nil && run.Trigger != api.TriggerUser && lasted < imageWait {
+		return
+	}
 	switch run.State {
+	case api.RunSucceeded:
+		if len(run.Undeployed) == 0 || lasted < staleAfter {
+			return
+		}
+		problem.Code, problem.Title = api.ProblemSyncIncomplete, "Project "+qualified(p.Namespace, p.Name)+" has changes that are not deployed"
+		problem.Detail, key = "Its services still use the earlier "+strings.Join(run.Undeployed, ", "), "undeployed"
 	case api.RunWaiting:
 		problem.Code, problem.Title = api.ProblemSyncWaiting, subject+" is waiting"
 		problem.Remedy, problem.Command = "Review and confirm it", p.Command("sync")
@@ -82,7 +95,7 @@ func (f *finder) findFailedRun(p *projects.Project, run *projects.Run, noun stri
 	if run.Kind == api.RunImages && (len(p.Updates) == 0 || p.Settings.Images.Mode == "") && run.State != api.RunFailed {
 		return
 	}
-	f.add(p.Key.String()+"/"+cmp.Or(run.Subject(), run.ID), problem)
+	f.add(p.Key.String()+"/"+key, problem)
 }
 
 func (f *finder) findImageUpdates(p *projects.Project) {

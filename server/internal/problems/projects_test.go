@@ -19,6 +19,13 @@ func TestProjectProblems(t *testing.T) {
 				State: state, Message: "why", Commit: &api.GitCommit{Hash: "0123456789", Subject: hostile, Author: hostile}}}}}
 		}
 	}
+	changed := func(state api.ProjectRunState, lasted time.Duration, change func(*projects.Run)) func(*projects.Edit) {
+		return func(e *projects.Edit) {
+			ended(api.RunSync, state)(e)
+			e.Runs[0].Since = e.Now.Add(-lasted)
+			change(&e.Runs[0])
+		}
+	}
 	failingFor := func(d time.Duration) func(*projects.Edit) {
 		return func(e *projects.Edit) {
 			e.LastSuccess, e.Fetch = e.Now.Add(-24*time.Hour), projects.FetchStatus{Error: "refused", FailingSince: e.Now.Add(-d)}
@@ -28,12 +35,18 @@ func TestProjectProblems(t *testing.T) {
 		edit func(*projects.Edit)
 		want string
 	}{
-		"success":       {ended(api.RunSync, api.RunSucceeded), ""},
-		"failed diff":   {ended(api.RunDiff, api.RunRejected), ""},
-		"rejected":      {ended(api.RunSync, api.RunRejected), "warning sync-failed: Sync of project shop to commit 01234567 was rejected; nothing has changed: why"},
-		"rolled back":   {ended(api.RunSync, api.RunRolledBack), "warning sync-failed: Sync of project shop to commit 01234567 has failed: why"},
-		"stateful":      {ended(api.RunSync, api.RunFailed), "critical sync-failed: Sync of project shop to commit 01234567 has failed, and was not fully rolled back: why"},
-		"waiting":       {ended(api.RunSync, api.RunWaiting), "warning sync-waiting: Sync of project shop to commit 01234567 is waiting: why"},
+		"success":              {ended(api.RunSync, api.RunSucceeded), ""},
+		"failed diff":          {ended(api.RunDiff, api.RunRejected), ""},
+		"rejected":             {ended(api.RunSync, api.RunRejected), "warning sync-failed: Sync of project shop to commit 01234567 was rejected; nothing has changed: why"},
+		"rolled back":          {ended(api.RunSync, api.RunRolledBack), "warning sync-failed: Sync of project shop to commit 01234567 has failed: why"},
+		"stateful":             {ended(api.RunSync, api.RunFailed), "critical sync-failed: Sync of project shop to commit 01234567 has failed, and was not fully rolled back: why"},
+		"waiting":              {ended(api.RunSync, api.RunWaiting), "warning sync-waiting: Sync of project shop to commit 01234567 is waiting: why"},
+		"image is being built": {changed(api.RunRejected, imageWait-time.Second, func(r *projects.Run) { r.Awaits = api.CauseImage }), ""},
+		"image stays missing": {changed(api.RunRejected, imageWait, func(r *projects.Run) { r.Awaits = api.CauseImage }),
+			"warning sync-failed: Sync of project shop to commit 01234567 was rejected; nothing has changed: why"},
+		"newly undeployed": {changed(api.RunSucceeded, time.Minute, func(r *projects.Run) { r.Undeployed = []string{"./Caddyfile"} }), ""},
+		"undeployed": {changed(api.RunSucceeded, staleAfter, func(r *projects.Run) { r.Undeployed = []string{"./Caddyfile"} }),
+			"warning sync-incomplete: Project shop has changes that are not deployed: Its services still use the earlier ./Caddyfile"},
 		"short outage":  {failingFor(time.Minute), ""},
 		"long outage":   {failingFor(staleAfter), "warning sync-stale: Project shop cannot sync; its last sync was at 2030-01-09 12:00 UTC: refused"},
 		"paused outage": {func(e *projects.Edit) { failingFor(time.Hour)(e); e.Paused = true }, ""},

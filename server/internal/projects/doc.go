@@ -15,7 +15,8 @@
 //     from that record.
 //  3. The node (agent/internal/projectdriver) fetches the commit afresh. It starts this binary in a
 //     container with only the checkout and the task API socket.
-//  4. There, cmd/internal/project/projectrun runs the deployment engine. The servers accept its
+//  4. There, cmd/internal/project/projectrun runs the deployment engine, unless the files
+//     are those of a failure or a rollback (see heldInputs). The servers accept its
 //     workload identity with the owner's permissions, on the routes whose endpoint in server/web
 //     sets run, and for what projects.Guard allows.
 //  5. After a failure, the run reverts the jobs to their earlier versions. Its report ends the run

@@ -116,6 +116,12 @@ func (r Revision) has(job *cluster.Job) bool {
 	return listed && (version == versionOf(job) || r.Specs[job.ID] == specDigest(job))
 }
 
+// lacksVersionOf reports whether a job of the revision has been edited since.
+func (r Revision) lacksVersionOf(job *cluster.Job) bool {
+	_, listed := r.Jobs[job.ID]
+	return listed && !r.has(job)
+}
+
 // addRevision completes a revision with the current jobs, and adds it unless it changes nothing. Then the
 // newest one only notes its source, so that the history has no entry for each commit of a monorepo.
 func (e *Edit) addRevision(next api.ProjectRevision) {

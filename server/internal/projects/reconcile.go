@@ -198,9 +198,14 @@ func exitReason(a *cluster.Allocation) string {
 	return fmt.Sprintf("its allocation on node %s is %s", a.NodeName, a.ClientStatus)
 }
 
+// followsRepository reports whether the repository's commit may be deployed automatically.
+func (p *Project) followsRepository() bool {
+	return p.Source() == api.SourceGit && !p.Paused && p.Fetch.Head != "" && p.Fetch.Head != p.HeldCommit && p.Fetch.Error == ""
+}
+
 // wantsSync reports whether the repository, the settings or the values have something that was not tried.
 func (r *reconciler) wantsSync() bool {
-	if r.Source() != api.SourceGit || r.Paused || r.Fetch.Head == "" || r.Fetch.Head == r.HeldCommit || r.Fetch.Error != "" {
+	if !r.followsRepository() {
 		return false
 	}
 	target := r.target(r.sn)
@@ -217,11 +222,15 @@ func (r *reconciler) retryTime(last *Run) time.Time {
 }
 
 func (r *reconciler) sync() step {
-	if r.ActiveDeployment() != nil || !r.wantsSync() {
+	if r.ActiveDeployment() != nil {
 		return step{}
 	}
-	trigger := api.TriggerValues
-	switch last, target := r.LastRun(api.RunSync), r.target(r.sn); {
+	trigger, last, target := api.TriggerValues, r.LastRun(api.RunSync), r.target(r.sn)
+	switch rejected, due := r.retriedRejection(target); {
+	case rejected != nil && r.reached(due):
+		trigger = api.TriggerRetry
+	case !r.wantsSync():
+		return step{}
 	case last != nil && last.State == api.RunInterrupted && last.Target == target:
 		if trigger = api.TriggerRetry; !r.reached(r.retryTime(last)) {
 			return step{}

@@ -39,6 +39,10 @@ type Run struct {
 	InterruptibleSince time.Time                        `json:",omitzero"`
 	// Stopping is the result of the run once its task has stopped, or nil if it is not being stopped.
 	Stopping *api.ProjectRunResult `json:",omitempty"`
+
+	Inputs []byte `json:",omitempty"` // encrypted; see api.ProjectRunReportRequest.Inputs
+	// Since is the end of the first of the consecutive syncs that have had this rejection, or left files undeployed.
+	Since time.Time `json:",omitzero"`
 }
 
 // deploys reports whether the run can change jobs. Only one such run of a project runs at a time.
@@ -61,11 +65,13 @@ func (p *Project) newestRun(matches func(*Run) bool) *Run {
 	return nil
 }
 
-// LastRun returns the newest run of a kind that has ended, and was not canceled before it started.
+// LastRun returns the newest run of a kind that has ended, and was neither skipped nor canceled before it started.
 func (p *Project) LastRun(kind api.ProjectRunKind) *Run {
-	return p.newestRun(func(r *Run) bool {
-		return r.Kind == kind && r.State.Done() && (r.State != api.RunCanceled || !r.StartTime.IsZero())
-	})
+	return p.newestRun(func(r *Run) bool { return r.Kind == kind && r.hasResult() })
+}
+
+func (r *Run) hasResult() bool {
+	return r.State.Done() && !r.Unchanged && (r.State != api.RunCanceled || !r.StartTime.IsZero())
 }
 
 // LastInterruption returns the message of the newest interrupted run, or "".
@@ -165,9 +171,10 @@ func (e *Edit) queue(id string, kind api.ProjectRunKind, trigger api.ProjectRunT
 	if kind != api.RunImages {
 		run.UploadID = e.UploadID
 	}
+	e.forgetRepetitions()
 	for i := len(e.Runs) - 1; i >= 0 && len(e.Runs) >= maxRuns; i-- {
 		old := &e.Runs[i] // the last deployments explain the project's status
-		if old.State.Done() && old != e.LastRun(api.RunSync) && old != e.LastRun(api.RunImages) {
+		if old.State.Done() && old != e.LastRun(api.RunSync) && old != e.lastVerdict() && old != e.LastRun(api.RunImages) {
 			e.Runs = slices.Delete(e.Runs, i, i+1)
 		}
 	}
@@ -223,6 +230,11 @@ func (e *Edit) Report(sealer vars.Sealer, run *Run, report api.ProjectRunReportR
 		return err
 	}
 	if result.State.Done() {
+		if report.Inputs != "" {
+			if run.Inputs, err = seal(sealer, recordKey(e.Key), cleanText(report.Inputs)); err != nil {
+				return err
+			}
+		}
 		if run.Stopping != nil && result.State == api.RunInterrupted {
 			result.State, result.Message = run.Stopping.State, run.Stopping.Message
 		}
@@ -247,6 +259,7 @@ func (e *Edit) finish(run *Run, result api.ProjectRunResult) {
 			result.State, result.Message = api.RunRejected, "no service could get a new digest: see the run's warnings"
 		}
 	}
+	previous := e.LastRun(api.RunSync)
 	run.ProjectRunResult, run.EndTime, run.Stopping = result, e.Now, nil
 	run.Options.Confirmed = nil
 	if !run.deploys() || run.StartTime.IsZero() && result.State == api.RunCanceled {
@@ -269,12 +282,16 @@ func (e *Edit) finish(run *Run, result api.ProjectRunResult) {
 	}
 	e.Interruptions, e.InterruptedSince = 0, time.Time{}
 	failed := result.State == api.RunRolledBack || result.State == api.RunFailed
-	if run.Kind == api.RunSync {
+	switch {
+	case result.Unchanged:
+		e.carryOver(run)
+	case run.Kind == api.RunSync:
+		run.Since = lastingSince(run, previous)
 		e.settle(run, failed || result.State == api.RunRejected)
-	} else if result.State != api.RunRejected {
+	case result.State != api.RunRejected:
 		e.noteTried(tried)
 	}
-	postponed := len(run.Stopped) > 0 && len(run.OutOfSync) > 0 && !e.differsFromBaseline(run)
+	postponed := len(run.Stopped) > 0 && len(run.OutOfSync) > 0 && !differsFromBaseline(e.sn, e.Key, run)
 	if result.State == api.RunSucceeded && !postponed {
 		e.recordRun(run)
 	}
@@ -286,13 +303,13 @@ func (e *Edit) finish(run *Run, result api.ProjectRunResult) {
 
 // dropUnusedBaseline forgets a baseline from which no job differs. It would go out of date.
 func (e *Edit) dropUnusedBaseline(run *Run) {
-	if !e.differsFromBaseline(run) {
+	if !differsFromBaseline(e.sn, e.Key, run) {
 		run.Baseline = nil
 	}
 }
 
-func (e *Edit) differsFromBaseline(run *Run) bool {
-	return slices.ContainsFunc(Jobs(e.sn, e.Key), func(j *cluster.Job) bool { return run.Baseline[j.ID] != versionOf(j) })
+func differsFromBaseline(sn *state.Snapshot, key Key, run *Run) bool {
+	return slices.ContainsFunc(Jobs(sn, key), func(j *cluster.Job) bool { return run.Baseline[j.ID] != versionOf(j) })
 }
 
 // settle keeps a sync's target from being deployed automatically again.
@@ -316,10 +333,13 @@ func sanitize(r api.ProjectRunResult) api.ProjectRunResult {
 	if c := r.Commit; c != nil {
 		r.Commit = &api.GitCommit{Hash: cleanText(c.Hash), Subject: cleanText(c.Subject), Author: cleanText(c.Author), Time: c.Time}
 	}
-	r.OutOfSync = slices.Clone(r.OutOfSync[:min(len(r.OutOfSync), maxListedInResult)])
-	for i := range r.OutOfSync {
-		r.OutOfSync[i] = cleanText(r.OutOfSync[i])
+	for _, list := range []*[]string{&r.OutOfSync, &r.Undeployed} {
+		*list = slices.Clone((*list)[:min(len(*list), maxListedInResult)])
+		for i, text := range *list {
+			(*list)[i] = cleanText(text)
+		}
 	}
+	r.Awaits, r.Unchanged = api.RejectionCause(cleanText(string(r.Awaits))), r.Unchanged && r.State == api.RunCanceled
 	return r
 }
 
@@ -354,6 +374,7 @@ func (p *Project) Input(sn *state.Snapshot, sealer vars.Sealer, run *Run) (in ap
 		return in, cluster.Errorf(cluster.CodeRejected, "the settings of project %q have changed since the run started", p.Name)
 	case run.needsGit():
 		in.Git, err = p.remote(sealer)
+		_ = unseal(sealer, recordKey(p.Key), p.heldInputs(sn, run), &in.Spec.HeldInputs) // without them, the commit is deployed
 	}
 	return in, err
 }

@@ -165,6 +165,7 @@ func (p *Project) mayHaveChanged(jobID string, last Revision) bool {
 // syncState compares a project that has a source with what runs.
 func (p *Project) syncState(target Target, last Revision, services []api.ProjectService) (api.ProjectSyncState, string) {
 	run := p.LastRun(api.RunSync)
+	retried, _ := p.retriedRejection(target)
 	switch active := p.ActiveDeployment(); {
 	case active != nil:
 		return api.SyncRunning, active.Message
@@ -178,6 +179,8 @@ func (p *Project) syncState(target Target, last Revision, services []api.Project
 		return api.SyncWaiting, run.Message
 	case run.State == api.RunCanceled:
 		return api.SyncOutOfSync, "the last sync was canceled: " + run.Message
+	case retried != nil:
+		return api.SyncFailed, run.Message + " (it is retried automatically)"
 	case run.State != api.RunSucceeded:
 		return api.SyncFailed, run.Message
 	case slices.Contains(p.Failed, target):

@@ -79,7 +79,7 @@ func rollbackCommand(app *cli.App) *cli.Command {
 		Name: "rollback", Short: "revert a project's jobs to an earlier revision", Args: "NAME [REVISION]", MinArgs: 1, MaxArgs: 2,
 		Long: "Without REVISION, it reverts to the last one that differs from what runs. A rollback does not restore\n" +
 			"data: an older version of a service may not read a volume that a newer one has migrated. The commit\n" +
-			"that was rolled back is not deployed again before `cluster project sync`; the next commit is.\n\n" +
+			"that was rolled back is not deployed again before `cluster project sync`, or a change to its files.\n\n" +
 			"It also reverts interpolated and secret values, and prints their names. Kubernetes workloads get their\n" +
 			"earlier manifests, with the current Secrets, claims, Services, routes and policies.\n\n" + exitHelp,
 		Example: "cluster project rollback shop\ncluster project rollback -dry-run shop 3",

@@ -27,7 +27,7 @@ func detachFlag() cli.Flag {
 
 func runFlags(more ...cli.Flag) []cli.Flag {
 	return append(more,
-		&cli.BoolFlag{Name: "reseed", Usage: "copy the files that have changed into their volumes again"},
+		&cli.BoolFlag{Name: "reseed", Usage: "copy changed files into their volumes again, and replace the Secrets of rendered charts"},
 		&cli.BoolFlag{Name: "build", Usage: "build images even if their inputs are unchanged"},
 		&cli.BoolFlag{Name: "pull", Usage: "use the newest image of each tag"},
 		cli.JSONFlag(), cli.TemplateFlag())

@@ -210,7 +210,7 @@ func (s *session) runRows(p *api.Project) [][]string {
 	return rows
 }
 
-// printProblems prints the problems, and all that the last deployment has reported if it has not succeeded.
+// printProblems prints the problems, and what the last deployment has reported.
 func (s *session) printProblems(p *api.Project) {
 	if len(p.Problems) > 0 {
 		s.Out.Heading("Problems")
@@ -221,7 +221,7 @@ func (s *session) printProblems(p *api.Project) {
 			s.Out.Line("  %s: %s", termfmt.OneLine(problem.Remedy), termfmt.OneLine(problem.Command))
 		}
 	}
-	i := slices.IndexFunc(p.Runs, func(r api.ProjectRun) bool { return r.Kind != api.RunDiff })
+	i := slices.IndexFunc(p.Runs, func(r api.ProjectRun) bool { return r.Kind != api.RunDiff && !r.Unchanged })
 	if i < 0 || !p.Runs[i].State.Done() || p.DeployedAt.After(p.Runs[i].EndTime) {
 		return
 	}
@@ -229,7 +229,7 @@ func (s *session) printProblems(p *api.Project) {
 	if err != nil {
 		run = &p.Runs[i]
 	}
-	lines := run.OutOfSync
+	lines := slices.Concat(run.OutOfSync, s.warningsOf(run))
 	for _, c := range run.Confirmations {
 		if run.State == api.RunWaiting {
 			lines = append(lines, c.Question)
@@ -242,6 +242,20 @@ func (s *session) printProblems(p *api.Project) {
 		s.Out.Heading("Run " + run.ID)
 		s.Out.Line("%s", termfmt.Printable(strings.Join(lines, "\n")))
 	}
+}
+
+// warningsOf returns the first warnings of a run. An automatic one has no other reader.
+func (s *session) warningsOf(run *api.ProjectRun) (lines []string) {
+	const maxShown = 10
+	for _, p := range cmp.Or(run.Detail, new(api.ProjectRunDetail)).Problems {
+		if !p.Fatal {
+			lines = append(lines, "Warning: "+describeProblem(p))
+		}
+	}
+	if len(lines) > maxShown {
+		lines = append(lines[:maxShown], fmt.Sprintf("%d more warnings: see `%s`", len(lines)-maxShown, s.command("status -run "+run.ID)))
+	}
+	return lines
 }
 
 func historyCommand(app *cli.App) *cli.Command {

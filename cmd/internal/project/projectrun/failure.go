@@ -64,6 +64,7 @@ func (r *run) reject(err error) {
 	if _, is := asBuildError(err); is {
 		lines = append(lines, "", r.output.tail())
 	}
+	r.reporter.update(func(report *api.ProjectRunReportRequest) { report.Awaits = r.causeOf(err) })
 	r.reporter.end(api.RunRejected, message, strings.Join(lines, "\n"))
 }
 

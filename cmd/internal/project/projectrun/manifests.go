@@ -45,6 +45,9 @@ func (r *run) openManifests(files *sourceFiles) (deployment, error) {
 	}
 	request := kubedeploy.Request{Jobs: r.request(),
 		MergeOptions: kube.MergeOptions{Project: r.spec.Project, OwnProject: true, Origin: r.origin().Location, Prune: r.spec.Settings.Prune}}
+	if r.spec.Reseed {
+		request.ReplaceSecrets = []string{"*"}
+	}
 	request.Objects, request.Problems = kube.Load(reader.Documents, r.spec.Namespace, false)
 	maps.DeleteFunc(request.Objects, func(namespace string, objects []*kube.Object) bool { // Gateways of other namespaces are only read
 		return namespace != r.spec.Namespace && !slices.ContainsFunc(objects, func(o *kube.Object) bool { return o.Kind != kube.Gateway })
@@ -104,9 +107,10 @@ func (m *manifests) plan(ctx context.Context) (_ *outline, err error) {
 	for _, c := range n.Changes {
 		o.steps = append(o.steps, objectStep(c, jobs))
 		if len(c.KeptKeys) > 0 {
-			m.reporter.addProblem(project.Problem{Position: c.New.Position(c.New.Root.Line), Key: c.New.Ref.String(), Text: fmt.Sprintf(
-				"it keeps the stored values of %s, because charts generate new ones each time: to replace them, run `cluster kube apply --replace-secret %s`",
-				strings.Join(c.KeptKeys, ", "), c.New.Name)})
+			o.undeployed = append(o.undeployed, c.New.Ref.String())
+			o.outOfSync = append(o.outOfSync, fmt.Sprintf("%s keeps its stored values of %s, because charts generate new ones each time: "+
+				"to replace them, run %s; to keep them, commit them or remove those keys.",
+				c.New.Ref, strings.Join(c.KeptKeys, ", "), m.commandLine("project sync", m.spec.Project, "-reseed")))
 		}
 	}
 	for _, object := range n.Objects() {

@@ -116,6 +116,10 @@ func (r *reporter) setOutline(o *outline) {
 				report.Confirmations = append(report.Confirmations, question)
 			}
 		}
+		report.Undeployed = nil
+		for _, name := range o.undeployed {
+			report.Undeployed = append(report.Undeployed, r.cleaner.line(name))
+		}
 		for _, text := range o.outOfSync {
 			report.OutOfSync = append(report.OutOfSync, r.cleaner.line(text))
 		}
@@ -128,7 +132,7 @@ func (r *reporter) end(state api.ProjectRunState, message, detail string) {
 		report.State, report.Message, report.Interruptible = state, r.cleaner.line(message), false
 		report.Detail.Error = shorten(termfmt.Printable(strings.TrimSpace(r.cleaner.text(detail))), maxErrorBytes)
 		if state != api.RunSucceeded {
-			report.OutOfSync = nil
+			report.OutOfSync, report.Undeployed = nil, nil
 		}
 		fmt.Fprintf(r.log, "%s: %s\n", state, report.Message)
 	})
@@ -207,7 +211,7 @@ func fit(report api.ProjectRunReportRequest) api.ProjectRunReportRequest {
 	slices.SortStableFunc(detail.Problems, func(a, b api.SourceProblem) int { return lists.CompareBool(b.Fatal, a.Fatal) })
 	detail.Problems, report.OutOfSync = firstWithin(detail.Problems, maxProblemBytes), firstWithin(report.OutOfSync, maxSentenceBytes)
 	report.Reverted, report.Kept = firstWithin(report.Reverted, maxSentenceBytes), firstWithin(report.Kept, maxSentenceBytes)
-	report.Confirmations = firstWithin(report.Confirmations, 2*maxSentenceBytes)
+	report.Confirmations, report.Undeployed = firstWithin(report.Confirmations, 2*maxSentenceBytes), firstWithin(report.Undeployed, maxLineBytes)
 	excess := jsonSize(report) - api.MaxRunReport
 	if excess <= 0 {
 		return report

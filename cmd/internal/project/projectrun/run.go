@@ -37,6 +37,7 @@ type run struct {
 	output   *buildOutput
 
 	values  map[string]string // for interpolation and secrets
+	inputs  inputs
 	engine  *deploy.Engine    // of the project's format
 	changed []string          // the IDs of the jobs that the run has begun to change
 	started bool              // it has begun to change anything but images
@@ -61,6 +62,7 @@ type outline struct {
 	confirmations []project.Confirmation
 	changes       bool
 	outOfSync     []string
+	undeployed    []string // see api.ProjectRunResult
 }
 
 func newRun(c *cli.Context, client *api.Client, spec api.ProjectRunSpec, root string, send sendFunc) *run {
@@ -112,6 +114,8 @@ func (r *run) origin() project.Origin {
 	return project.Origin{Kind: project.FromUpload, Location: "the web UI"}
 }
 
+var errUnchanged = errors.New("the inputs are unchanged")
+
 // execute leaves the run's result in the reporter.
 func (r *run) execute(ctx context.Context) {
 	d, err := r.open(ctx)
@@ -128,6 +132,9 @@ func (r *run) execute(ctx context.Context) {
 		r.reporter.end(api.RunSucceeded, summarize(planned, "The plan changes %s"), "")
 	case err == nil:
 		r.succeed(ctx, d, planned)
+	case errors.Is(err, errUnchanged):
+		r.reporter.update(func(report *api.ProjectRunReportRequest) { report.Unchanged = true })
+		r.reporter.end(api.RunCanceled, "Skipped: the commit changes nothing that the project reads", "")
 	case ctx.Err() != nil:
 		r.reporter.end(api.RunInterrupted, "The run was stopped before it had finished", "")
 	case isTransient(err):
@@ -169,6 +176,9 @@ func (r *run) open(ctx context.Context) (deployment, error) {
 	}
 	if err != nil {
 		return nil, err
+	}
+	if r.noteInputs(d, files) {
+		return nil, errUnchanged
 	}
 	if err := r.checkFormat(ctx, other); err != nil {
 		return nil, err

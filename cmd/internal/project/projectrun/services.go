@@ -122,6 +122,7 @@ func (s *services) describe(plan *project.Plan) *outline {
 			name(id), r.commandLine("job stop", "-purge", id)))
 	}
 	for _, path := range plan.ChangedPaths {
+		o.undeployed = append(o.undeployed, project.DisplayPath(path))
 		remedy := "run " + r.commandLine("project sync", r.spec.Project, "-reseed")
 		o.outOfSync = append(o.outOfSync, fmt.Sprintf("%s has changed, but its services use a copy in volume %s: to copy it again, %s; "+
 			"if they only read it, mount it with :ro.", project.DisplayPath(path), plan.Record.Paths[path].Volume, remedy))
