@@ -2,6 +2,7 @@ package acl
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -172,4 +173,46 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("got %v, %v; want limited rights and no error", r, err)
 		}
 	})
+}
+
+func TestManageProjectsStaysInItsNamespace(t *testing.T) {
+	authorizer := func(words string) *Authorizer {
+		rules, _, err := Rules(words, "shop")
+		if err != nil {
+			t.Fatal(err)
+		}
+		a, err := Of(mustParse(t, rules))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return a
+	}
+	manage, deploy := authorizer("manage projects"), authorizer("deploy")
+	added := []api.Capability{api.ReadVolume, api.CreateVolume, api.WriteVolume, api.DeleteVolume, api.ListVariables, api.ReadVariable, api.WriteVariable, api.DestroyVariable}
+	own, other := Resource{Namespace: "shop", Variable: "projects/a"}, Resource{Namespace: "blog", Variable: "projects/a"}
+	for _, route := range api.Routes() {
+		c := route.Needs
+		if isAdded := slices.Contains(added, c); manage.May(c, own) != (isAdded || deploy.May(c, own)) || isAdded && deploy.May(c, own) {
+			t.Errorf("%s in the namespace: manage projects %t, deploy %t", c, manage.May(c, own), deploy.May(c, own))
+		}
+		if manage.May(c, other) != deploy.May(c, other) {
+			t.Errorf("%s is allowed in another namespace", c)
+		}
+	}
+	if manage.Volume("certs", false) {
+		t.Error("it may mount a host volume of a node's configuration")
+	}
+	if _, _, err := Rules("manage projects web", "shop"); err == nil {
+		t.Error("a job name was accepted, although the permission covers the namespace")
+	}
+}
+
+func TestPhraseForIsTheNarrowest(t *testing.T) {
+	for c, want := range map[api.Capability]string{api.ReadJob: "read", api.ReadLogs: "read logs", api.ScaleJob: "scale", api.SubmitJob: "deploy",
+		api.ReadVariable: "manage projects", api.ReadVolume: "manage projects", api.ReadNode: "read nodes", api.WriteNode: "drain nodes",
+		api.ReadAgent: "read metrics", api.RegisterVolume: "everything", api.WriteOperator: "everything"} {
+		if got := PhraseFor(c); got != want {
+			t.Errorf("%s: %q, want %q", c, got, want)
+		}
+	}
 }

@@ -4,6 +4,7 @@ package acl
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -14,16 +15,21 @@ import (
 // everything is the permission that stands for a management token instead of rules.
 const everything = "everything"
 
+// manageProjects is the permission to deploy projects, which also have variables and volumes.
+const manageProjects = "manage projects"
+
 // permissionAlias is a short name for a set of capabilities.
 type permissionAlias struct {
 	name         string
-	kind         string // "job" for all jobs or the one named after it; otherwise the kind that level applies to
+	kind         string // "job" for all jobs or the one named after it; "namespace" for all jobs and variables; otherwise the kind that level applies to
 	capabilities []api.Capability
 	level        string
 	Means        string
 }
 
 var viewCapabilities = []api.Capability{api.ListJobs, api.ReadJob, api.ReadJobScaling}
+
+var deployCapabilities = append([]api.Capability{api.SubmitJob, api.ParseJob, api.DispatchJob, api.ScaleJob, api.AllocLifecycle, api.ReadLogs}, viewCapabilities...)
 
 // permissionAliases are the aliases that Rules accepts. An alias must precede any that is its
 // prefix.
@@ -37,8 +43,11 @@ var permissionAliases = []permissionAlias{
 	{name: "exec", kind: "job", capabilities: append([]api.Capability{api.AllocExec}, viewCapabilities...), Means: "run commands in tasks"},
 	{name: "launch", kind: "job", capabilities: append([]api.Capability{api.DispatchJob}, viewCapabilities...), Means: "launch parameterized and periodic jobs"},
 	{name: "scale", kind: "job", capabilities: append([]api.Capability{api.ScaleJob}, viewCapabilities...), Means: "change the number of allocations"},
-	{name: "deploy", kind: "job", capabilities: append([]api.Capability{api.SubmitJob, api.ParseJob, api.DispatchJob, api.ScaleJob, api.AllocLifecycle, api.ReadLogs}, viewCapabilities...),
+	{name: "deploy", kind: "job", capabilities: deployCapabilities,
 		Means: "run, update and stop jobs, and all of the above except reading files and running commands in tasks"},
+	// It has no host_volume rule and cannot register a volume, because both reach a host's directories.
+	{name: manageProjects, kind: "namespace", capabilities: append([]api.Capability{api.ReadVolume, api.CreateVolume, api.WriteVolume, api.DeleteVolume}, deployCapabilities...),
+		Means: "deploy Compose files, manifests and repositories; read and change all secrets and volumes of the namespace"},
 	{name: "drain nodes", kind: "node", level: "write", Means: "drain nodes and make them eligible again"},
 }
 
@@ -49,6 +58,8 @@ func Phrases() [][2]string {
 		switch {
 		case p.kind == "job":
 			jobs = append(jobs, [2]string{p.name + " [JOB]", p.Means})
+		case p.kind == "namespace":
+			jobs = append(jobs, [2]string{p.name, p.Means})
 		default:
 			others = append(others, [2]string{p.name, p.Means})
 		}
@@ -61,6 +72,7 @@ func Phrases() [][2]string {
 func Rules(words, namespace string) (rules string, all bool, err error) {
 	ofAll, levels := []string{}, map[string]string{}
 	ofJobs, jobs := map[string][]string{}, []string{}
+	hasVariables := false
 	for entry := range strings.SplitSeq(words, ",") {
 		entry = strings.Join(strings.Fields(entry), " ")
 		if entry == "" {
@@ -73,6 +85,8 @@ func Rules(words, namespace string) (rules string, all bool, err error) {
 		switch {
 		case err != nil:
 			return "", false, err
+		case p.kind == "namespace":
+			ofAll, hasVariables = append(ofAll, capabilityNames(p.capabilities)...), true
 		case p.kind != "job":
 			if levels[p.kind] != "write" {
 				levels[p.kind] = p.level
@@ -95,6 +109,9 @@ func Rules(words, namespace string) (rules string, all bool, err error) {
 		if len(ofAll) > 0 {
 			fmt.Fprintf(&b, "  capabilities = %s\n", formatList(ofAll))
 		}
+		if hasVariables {
+			b.WriteString("  variables {\n    path \"*\" {\n      capabilities = [\"destroy\", \"list\", \"read\", \"write\"]\n    }\n  }\n")
+		}
 		for _, job := range jobs {
 			fmt.Fprintf(&b, "  job %q {\n    capabilities = %s\n  }\n", job, formatList(ofJobs[job]))
 		}
@@ -106,6 +123,19 @@ func Rules(words, namespace string) (rules string, all bool, err error) {
 		}
 	}
 	return b.String(), false, nil
+}
+
+// PhraseFor returns the narrowest permission of Rules that has the capability.
+func PhraseFor(c api.Capability) string {
+	kind, level, _ := strings.Cut(string(c), ":")
+	best, fewest := everything, math.MaxInt
+	for _, p := range permissionAliases {
+		has := slices.Contains(p.capabilities, c) || p.kind == kind && p.level == level || p.kind == "namespace" && kind == "variables"
+		if has && len(p.capabilities) < fewest {
+			best, fewest = p.name, len(p.capabilities)
+		}
+	}
+	return best
 }
 
 // JobOf returns the job that one permission names, or "".

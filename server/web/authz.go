@@ -72,7 +72,7 @@ func (c *tokenCache) resolve(sn *state.Snapshot, secret string) (*resolvedToken,
 type principal struct {
 	authorizer *acl.Authorizer
 	name       string
-	advice     string            // how to get more permissions
+	advice     string            // how to get more permissions; "" for a token, see grantAdvice
 	token      *cluster.ACLToken // without its secret; nil if no ACL token was given or it was ignored
 	run        *projects.Scope   // nil unless it is the task of a project's run
 }
@@ -98,7 +98,7 @@ func (h *handlerBase) authenticate(sn *state.Snapshot, c Caller) (principal, err
 		case g == nil, acl.IsExpired(g.token, h.Core.Time()):
 			return principal{}, errUnknownToken
 		}
-		return principal{authorizer: g.authorizer, name: tokenName(g.token), advice: "an administrator can grant more with `cluster access`", token: g.token}, nil
+		return principal{authorizer: g.authorizer, name: tokenName(g.token), token: g.token}, nil
 	}
 	p := principal{name: "user " + c.Visitor.Name, advice: "run the command on a server as root or a member of the group cluster, or `cluster login` with a token"}
 	if c.Visitor.Name == "" || c.Visitor.Standing == Remote {
@@ -195,6 +195,9 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 			return nil
 		}
 	}
+	if r.route == api.ProjectWrite && p.token != nil { // its owner needs more than the route does
+		p.advice = grantAdvice(api.WriteVariable)
+	}
 	if r.route == api.JobPeriodicForce { // as in Nomad, either capability is enough
 		if p.authorizer.May(api.DispatchJob, resource) {
 			return nil
@@ -269,7 +272,12 @@ func permissionDenied(p principal, c api.Capability, resource acl.Resource) erro
 			p.advice = fmt.Sprintf("it has that capability in namespace %q: select it with -namespace %[1]s or CLUSTER_NAMESPACE", other)
 		}
 	}
-	return cluster.Errorf(cluster.CodeForbidden, "Permission denied: %s lacks the capability %q%s: %s", p.name, c, about, p.advice)
+	return cluster.Errorf(cluster.CodeForbidden, "Permission denied: %s lacks the capability %q%s: %s", p.name, c, about, cmp.Or(p.advice, grantAdvice(c)))
+}
+
+// grantAdvice names the permission of `cluster access` that has a capability.
+func grantAdvice(c api.Capability) string {
+	return fmt.Sprintf("an administrator can add the permission %q with `cluster access update`", acl.PhraseFor(c))
 }
 
 // isACLFiltered reports whether the handler filters by ACL itself, so that the capability on any

@@ -43,7 +43,8 @@ func (h *handlerBase) authenticateRun(sn *state.Snapshot, alloc *cluster.Allocat
 	}
 	authorizer, err := projects.OwnerAuthorizer(sn, p.Key, run.Owner, h.Core.Time())
 	return principal{authorizer: authorizer, name: fmt.Sprintf("project %q of %s", p.Name, run.Owner.Name), run: p.Scope(run),
-		advice: fmt.Sprintf("grant it to the owner, or become the owner with `%s`", p.Command("update"))}, err
+		advice: fmt.Sprintf("grant it to the owner, who usually needs the permission %q, or become the owner with `%s`",
+			acl.PhraseFor(api.WriteVariable), p.Command("update"))}, err
 }
 
 func (h *handlerBase) runGuard(r *request, sn *state.Snapshot) *projects.Guard {

@@ -135,7 +135,8 @@ func (h *apiHandler) admitVolumes(r *request, job *cluster.Job) error {
 			}
 			for index := range max(1, g.Count) {
 				if source := volume.SourceFor(index); !r.authorizer.Volume(source, !volume.ReadOnly) && !canUseDynamicVolume(r, sn, job.Namespace, source, !volume.ReadOnly) {
-					return cluster.Errorf(cluster.CodeForbidden, "Permission denied: group %q uses host volume %.128q, which requires a policy with host_volume %.128q { policy = %q }, unless it is created first with `cluster volume create`", g.Name, source, source, need)
+					return cluster.Errorf(cluster.CodeForbidden, "Permission denied: group %q uses host volume %.128q, which requires a policy with host_volume %.128q { policy = %q }, unless it is created first with `cluster volume create` and the caller has the permission %q",
+						g.Name, source, source, need, acl.PhraseFor(api.WriteVolume))
 				}
 				if !volume.PerAlloc {
 					break

@@ -62,6 +62,9 @@ func (h *projectHandler) authorizeRunRequest(r *request, req api.ProjectRunReque
 	if err == nil && req.Upload == nil { // the plan and the jobs would show the source
 		err = h.authorizeUpload(r, sn, req.UploadID)
 	}
+	if err == nil && req.Kind == api.RunSync { // the caller becomes the owner
+		err = h.checkProjectOwner(r, user, "")
+	}
 	return user, err
 }
 

@@ -178,22 +178,43 @@ func (h *projectHandler) writeProject(r *request) (writeResult, error) {
 		}
 		owner = api.ProjectOwner{Name: tokenName(token), Token: token.AccessorID}
 	}
-	if _, err := projects.OwnerAuthorizer(h.Core.Snapshot(), r.project(), owner, h.Core.Time()); err != nil {
-		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "write project %.70q: %s has expired, or may not submit jobs in its namespace", r.arg, owner.Name)
+	if err := h.checkProjectOwner(r, owner, req.Settings.Format); err != nil {
+		return writeResult{}, err
 	}
 	var response api.ProjectWriteResponse
+	next := owner
 	done, repeated, err := h.editProject(r, func(e *projects.Edit) (err error) {
-		response, err = e.Write(h.sealer(), req, owner, rand.Text())
+		if req.OwnerToken == "" && !req.Create {
+			if next, err = e.NextOwner(req.Settings, owner, token, h.Core.Time()); err != nil {
+				return err
+			}
+		}
+		response, err = e.Write(h.sealer(), req, next, rand.Text())
 		return err
 	})
 	if repeated {
 		response, err = projects.Read(h.Core.Snapshot(), r.project()).WriteResponse(h.sealer(), req)
 	}
-	if token != nil && token.ExpirationTime != nil {
+	if token != nil && token.ExpirationTime != nil && next == owner {
 		response.Warnings = append(response.Warnings, fmt.Sprintf("the project stops syncing when its owner's token expires at %s: "+
 			"an administrator can set a lasting one with `%s -owner ACCESSOR_ID`", token.ExpirationTime.UTC().Format(time.RFC3339), r.project().Command("update")))
 	}
 	return writeResult{response, done.index}, err
+}
+
+// checkProjectOwner refuses an owner who could not sync the project. format can be "".
+func (h *projectHandler) checkProjectOwner(r *request, owner api.ProjectOwner, format api.ProjectFormat) error {
+	sn := h.Core.Snapshot()
+	authorizer, err := projects.OwnerAuthorizer(sn, r.project(), owner, h.Core.Time())
+	if err != nil {
+		return cluster.Errorf(cluster.CodeRejected, "write project %.70q: %s has expired, or may not submit jobs in its namespace", r.arg, owner.Name)
+	}
+	missing := projects.MissingPermission(sn, r.project(), format, authorizer)
+	if missing == nil {
+		return nil
+	}
+	advice := fmt.Sprintf("as the owner of project %.70q it could not sync, so nothing was changed: %s", r.arg, grantAdvice(api.WriteVariable))
+	return permissionDenied(principal{authorizer: authorizer, name: owner.Name, advice: advice}, missing.Capability, missing.Resource)
 }
 
 func (h *projectHandler) otherOwnerToken(r *request, accessor string) (*cluster.ACLToken, error) {

@@ -131,12 +131,12 @@ func TestRunIsLimitedToItsProjectEvenWithAnAdministratorAsOwner(t *testing.T) {
 
 func TestRunHasOnlyTheCurrentPermissionsOfItsOwner(t *testing.T) {
 	w := newProjectAPI(t)
-	w.expect("deployer", "PUT /v1/project/shop", `{"Settings": {`+shopGit+`}}`, 200, "")
+	w.expect("dev", "PUT /v1/project/shop", `{"Settings": {`+shopGit+`}}`, 200, "")
 	w.expect("", "PUT /v1/project/shop/run", `{"Kind": "sync"}`, 200, "")
 	token, _ := w.startRun()
-	w.expect(token, "GET /v1/var/projects/shop", "", 403, `project "shop" of token "of-deployer" lacks the capability "variables:read"`)
+	w.expect(token, "DELETE /v1/var/compose/shop", "", 403, `project "shop" of token "of-dev" lacks the capability "variables:destroy"`)
 	w.expect(token, "PUT /v1/jobs", shopJob("shop-web", "default", ""), 200, "")
-	w.apply(&state.SwapMeta{Swaps: acl.DropToken(w.Snapshot(), "of-deployer")})
+	w.apply(&state.SwapMeta{Swaps: acl.DropToken(w.Snapshot(), "of-dev")})
 	w.expect(token, "PUT /v1/jobs", shopJob("shop-web", "default", ""), 403, "has expired or was deleted")
 }
 

@@ -22,8 +22,8 @@ func (h *apiHandler) unusedEndpoints() map[api.Route]endpoint {
 
 func (h *apiHandler) listUnused(r *request, sn *state.Snapshot) (readResult, error) {
 	if r.namespace != cluster.AllNamespaces && !r.canList(acl.Resource{Namespace: r.namespace}) {
-		return readResult{}, cluster.Errorf(cluster.CodeForbidden, "Permission denied: the list of unused objects needs the capability %q for all jobs of namespace %q: "+
-			"an administrator can grant it with `cluster access`", api.ReadJob, r.namespace)
+		return readResult{}, cluster.Errorf(cluster.CodeForbidden, "Permission denied: the list of unused objects needs the capability %q for all jobs of namespace %q: %s",
+			api.ReadJob, r.namespace, grantAdvice(api.ReadJob))
 	}
 	keys := []state.Key{state.ImagesKey(), state.MetasKey(metakey.VariablePrefix), state.MetasKey(metakey.ProjectPrefix),
 		state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Volumes), state.TableKey(state.Nodes)}

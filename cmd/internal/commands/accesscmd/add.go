@@ -175,8 +175,8 @@ func warnUnknownJobs(c *cli.Context, client *api.Client, g grant) error {
 			continue
 		}
 		if slices.Contains([]string{"read secrets", "read variables", "read vars"}, entry) {
-			return cluster.Errorf(cluster.CodeInvalid, "invalid permission %q: it would apply to a job named %q, and -may has no permission for variables: "+
-				"write a policy with a variables block, and apply it with `cluster acl policy apply`", entry, name)
+			return cluster.Errorf(cluster.CodeInvalid, "invalid permission %q: it would apply to a job named %q, and -may has no permission only for variables: "+
+				"use \"manage projects\", or write a policy with a variables block, and apply it with `cluster acl policy apply`", entry, name)
 		}
 		hint, verb := "", strings.TrimSuffix(entry, name)
 		if suggestion := cluster.Nearest(entry, known); suggestion != "" {
