@@ -67,6 +67,8 @@ type cloneState struct {
 	progress *progressReporter
 	git      *gitRunner
 	head     *api.GitCommit // if not nil, it receives the commit of the outermost repository
+	dir      string         // of the repository that is being fetched, relative to the outermost
+	skipped  []skippedSubmodule
 
 	received, written int64 // bytes
 	files             int

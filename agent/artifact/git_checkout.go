@@ -3,6 +3,7 @@
 package artifact
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -27,8 +28,9 @@ const (
 // Checkout is the result of [Fetcher.CheckOut].
 type Checkout struct {
 	Commit api.GitCommit
-	// Warnings has a line for each submodule outside the remote's Path that is missing, because the
-	// project may not read it.
+	// Missing has the submodules that could not be fetched. Only the caller can tell whether they are used.
+	Missing []api.MissingSubmodule
+	// Warnings has a line for each of them.
 	Warnings []string
 }
 
@@ -36,9 +38,9 @@ type Checkout struct {
 // its submodules to dir, which it creates. It uses dir+".git" meanwhile, and keeps nothing for later
 // calls. The caller must remove dir, also after an error.
 //
-// All users may read the files, whose modification time is that of their commit. Symbolic links are
-// written as they are, so the caller must not follow them. progress is as for [Fetcher.Fetch]. An error
-// is one line, and has no credentials.
+// All users may read the files, but none the directory of a missing submodule. A file's modification
+// time is that of its commit. Symbolic links are written as they are, so the caller must not follow
+// them. progress is as for [Fetcher.Fetch]. An error is one line, and has no credentials.
 func (f *Fetcher) CheckOut(ctx context.Context, remote api.GitRemote, dir string, progress func(text string)) (Checkout, error) {
 	s, err := parseRemote(remote)
 	if err != nil {
@@ -47,15 +49,17 @@ func (f *Fetcher) CheckOut(ctx context.Context, remote api.GitRemote, dir string
 	limited := *f
 	limited.config.MaxBytes, limited.config.MaxUnpacked = min(f.config.MaxBytes, maxCheckoutBytes), min(f.config.MaxUnpacked, maxCheckoutBytes)
 	timeout := min(f.config.Timeout, checkoutTimeout)
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s", timeout))
+	timed, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s", timeout))
 	defer cancel()
 	var result Checkout
 	c := &cloneState{fetcher: &limited, progress: &progressReporter{callback: progress}, head: &result.Commit}
-	if err := c.checkOut(ctx, s, dir); err != nil {
-		return Checkout{}, s.projectError(fmt.Errorf("fetch %s: %w", s, causeOr(ctx, err)))
+	if err := cmp.Or(c.checkOut(timed, s, dir), ctx.Err()); err != nil {
+		return Checkout{}, s.projectError(fmt.Errorf("fetch %s: %w", s, causeOr(timed, err)))
 	}
-	for _, reason := range s.project.skipped {
-		result.Warnings = append(result.Warnings, "skipped "+s.projectError(reason).Error())
+	for _, m := range c.skipped {
+		text := s.projectError(m.err).Error()
+		result.Missing = append(result.Missing, api.MissingSubmodule{Path: m.path, Error: text, Temporary: !isInaccessible(m.err)})
+		result.Warnings = append(result.Warnings, "skipped "+text)
 	}
 	return result, nil
 }

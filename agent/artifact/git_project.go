@@ -11,6 +11,7 @@ import (
 	"path"
 	"strings"
 
+	"github.com/cluster/cluster/internal/project/giturl"
 	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/server/api"
 )
@@ -19,7 +20,6 @@ import (
 type projectAccess struct {
 	rootCAs *x509.CertPool // nil means the host's
 	hostKey *hostKeyPin    // nil unless the repository is on an SSH server
-	skipped []error        // why submodules were left out
 }
 
 // parseRemote returns the source of a project's repository. After an error, the source is only good
@@ -27,9 +27,10 @@ type projectAccess struct {
 func parseRemote(r api.GitRemote) (s source, err error) {
 	s = source{getter: getterGit, subpath: path.Clean("/" + r.Path)[1:], project: &projectAccess{},
 		options: map[string]string{"ref": r.Ref, "sshkey": r.SSHKey}}
-	if s.url, err = parseRepositoryURL(r.URL); err != nil {
+	if s.url, err = giturl.Parse(r.URL); err != nil {
 		return s, err
 	}
+	s.url.RawQuery, s.url.Fragment = "", ""
 	s.name = strings.TrimSuffix(path.Base(s.url.Path), ".git")
 	if err := checkRef(r.Ref); err != nil {
 		return s, err
@@ -53,24 +54,6 @@ func parseRemote(r api.GitRemote) (s source, err error) {
 		return s, errors.New("the project's CA certificate is not in PEM format")
 	}
 	return s, nil
-}
-
-// parseRepositoryURL parses a URL as git does. Its error omits the text, which may have a password.
-func parseRepositoryURL(text string) (*url.URL, error) {
-	if found := scpAddress().FindStringSubmatch(text); found != nil {
-		user, host, _ := strings.Cut(found[1], "@")
-		u := &url.URL{Scheme: "ssh", User: url.User(user), Host: host, Path: found[2]}
-		if !path.IsAbs(u.Path) {
-			u.Path = "/~/" + u.Path
-		}
-		return u, nil
-	}
-	u, err := url.Parse(text)
-	if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" && u.Scheme != "ssh" {
-		return nil, errors.New("the repository's URL is invalid: expected https://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH")
-	}
-	u.RawQuery, u.Fragment = "", ""
-	return u, nil
 }
 
 // explain replaces the remedy of an error that is worded for artifacts. If p is nil, it returns err.

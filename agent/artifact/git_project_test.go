@@ -1,6 +1,7 @@
 package artifact
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -14,6 +15,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -214,22 +216,6 @@ func TestProjectHostKey(t *testing.T) {
 	}
 }
 
-func TestParseRepositoryURL(t *testing.T) {
-	for text, want := range map[string]string{
-		"git@example.org:acme/shop.git":    "ssh://git@example.org/~/acme/shop.git",
-		"me@example.org:/srv/shop.git":     "ssh://me@example.org/srv/shop.git",
-		"ssh://example.org:2222/shop":      "ssh://example.org:2222/shop",
-		"https://example.org/shop?ref=a#b": "https://example.org/shop",
-		"file:///srv/shop.git":             "",
-		"/srv/shop.git":                    "",
-		"ext::sh":                          "",
-	} {
-		if u, err := parseRepositoryURL(text); (err != nil) != (want == "") || err == nil && u.String() != want {
-			t.Errorf("%s: got %v, %v; want %q", text, u, err, want)
-		}
-	}
-}
-
 // checkOut checks out a repository into a new directory, which it returns.
 func (h *harness) checkOut(remote api.GitRemote) (Checkout, string, error) {
 	dir := filepath.Join(h.place.Root, rand.Text())
@@ -316,7 +302,7 @@ func TestCheckOutAfterForcePush(t *testing.T) {
 	w.expectError(err, "the download exceeds the limit of")
 }
 
-func TestCheckOutSkipsOnlyUnrelatedPrivateSubmodules(t *testing.T) {
+func TestCheckOutMakesFailedSubmodulesUnreadable(t *testing.T) {
 	t.Parallel()
 	r := newTestRepo(t)
 	server := r.serve(t, "")
@@ -328,22 +314,44 @@ func TestCheckOutSkipsOnlyUnrelatedPrivateSubmodules(t *testing.T) {
 		}
 		return down
 	})
-	w, remote := newGitHarness(t, server, failing), remoteOf(server.URL+"/shop.git", "parts")
-	remote.Path = "deploy"
-	checkout, dir, err := w.checkOut(remote)
-	if err != nil || len(checkout.Warnings) != 1 || checkout.Commit.Subject != "parts" {
-		t.Fatal(checkout, err)
+	w := newGitHarness(t, server, failing)
+	for from, want := range map[*httptest.Server]string{server: "repository not found", failing: "502"} {
+		checkout, dir, err := w.checkOut(remoteOf(from.URL+"/shop.git", "parts"))
+		if err != nil || len(checkout.Missing) != 1 || len(checkout.Warnings) != 1 || checkout.Commit.Subject != "parts" {
+			t.Fatal(checkout, err)
+		}
+		if m := checkout.Missing[0]; m.Path != "tools/private" || m.Temporary != (from == failing) ||
+			!strings.Contains(m.Error, "submodule tools/private") || !strings.Contains(m.Error, want) {
+			t.Errorf("got %+v, want %q", m, want)
+		}
+		_, appErr := os.Stat(filepath.Join(dir, "app/README"))
+		if info, err := os.Stat(filepath.Join(dir, "tools/private")); appErr != nil || err != nil || info.Mode() != os.ModeDir {
+			t.Errorf("app: %v; private: %+v, %v", appErr, info, err)
+		}
 	}
-	_, appErr := os.Stat(filepath.Join(dir, "app/README"))
-	if _, privateErr := os.Stat(filepath.Join(dir, "tools/private")); appErr != nil || privateErr == nil {
-		t.Errorf("app: %v; private: %v", appErr, privateErr)
+}
+
+func TestRepositoryOnAStaticWebServer(t *testing.T) {
+	t.Parallel()
+	r := newTestRepo(t)
+	bare := filepath.Join(r.dir, "shop.git")
+	second := r.git(t, bare, "rev-parse", "main")
+	r.git(t, bare, "tag", "--message=release", "annotated", r.first)
+	r.git(t, bare, "update-server-info")
+	r.git(t, r.dir, "init", "--quiet", "--bare", "empty.git")
+	r.git(t, filepath.Join(r.dir, "empty.git"), "update-server-info")
+	server := httptest.NewServer(http.FileServer(http.Dir(r.dir)))
+	defer server.Close()
+	w := newGitHarness(t, server)
+	for ref, want := range map[string]string{"": second, "main": second, "annotated": r.first, r.first: r.first} {
+		remote := remoteOf(server.URL+"/shop.git", ref)
+		head := New(w.config).ResolveRef(t.Context(), remote)
+		if checkout, _, err := w.checkOut(remote); head != (api.GitHead{Commit: want}) || checkout.Commit.Hash != want {
+			t.Errorf("ref %q: resolved %+v, and checked out %+v, want %s: %v", ref, head, checkout, want, err)
+		}
 	}
-	remote.Path = "tools"
-	_, _, err = w.checkOut(remote)
-	w.expectError(err, "submodule tools/private", "repository not found")
-	remote.URL, remote.Path = failing.URL+"/shop.git", "deploy"
-	_, _, err = w.checkOut(remote)
-	w.expectError(err, "submodule tools/private", "502")
+	expectResolveError(t, New(w.config).ResolveRef(t.Context(), remoteOf(server.URL+"/shop.git", "mai")), "no branch, tag or commit mai")
+	expectResolveError(t, New(w.config).ResolveRef(t.Context(), remoteOf(server.URL+"/empty.git", "")), "is empty")
 }
 
 func FuzzRefSearch(f *testing.F) {
@@ -357,11 +365,18 @@ func FuzzRefSearch(f *testing.F) {
 	f.Add("v1", append(message("# service=git-upload-pack"), message(hash+" HEAD\x00agent=x", hash+" refs/tags/v1", hash+" refs/tags/v1^{}")...))
 	f.Add("v1", append(message("version 2", "ls-refs"), message(hash+" refs/tags/v1 peeled:"+hash)...))
 	f.Add("", []byte("00040003ffff"))
+	f.Add("v1", []byte(hash+"\trefs/tags/v1\n"))
+	f.Add("", []byte("ref: refs/heads/a\n"+hash+"\trefs/heads/a\n"))
 	f.Fuzz(func(t *testing.T, ref string, response []byte) {
 		search, r := newRefSearch(ref), &packetReader{from: bytes.NewReader(response)}
 		request, err := search.readAdvertisement(r)
 		if err == nil && request != nil {
 			search.readRefs(r)
+		} else if err != nil {
+			if slices.Contains(search.names, "HEAD") {
+				search.readHeadFile(bufio.NewReader(bytes.NewReader(response)))
+			}
+			search.readRefsFile(response)
 		}
 		if commit, err := search.result(); err == nil && (!isFullHash(commit) || commit != ref && !bytes.Contains(response, []byte(commit))) {
 			t.Errorf("commit = %q", commit)

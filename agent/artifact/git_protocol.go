@@ -1,9 +1,11 @@
 // This file implements the part of Git's wire protocol that lists refs: pkt-lines, the ref
-// advertisement of versions 0 and 1, and the ls-refs command of version 2.
+// advertisement of versions 0 and 1, the ls-refs command of version 2, and the files of a static web
+// server (the "dumb" protocol).
 
 package artifact
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/binary"
 	"encoding/hex"
@@ -180,6 +182,35 @@ func (s *refSearch) readRefs(r *packetReader) error {
 		s.consider(name, hash)
 		return true
 	})
+}
+
+// isRefsFile reports whether a response starts like the file info/refs, which is empty without refs.
+func isRefsFile(start []byte) bool {
+	hash, _, found := bytes.Cut(start, []byte("\t"))
+	return len(start) == 0 || found && len(hash) >= hashLength && commitPrefix().Match(hash)
+}
+
+// readHeadFile reads the file HEAD, which has a hash or the name of a branch.
+func (s *refSearch) readHeadFile(r *bufio.Reader) error {
+	line, err := r.ReadSlice('\n')
+	if err != nil && err != io.EOF {
+		return errNotGit
+	}
+	if name, isRef := bytes.CutPrefix(bytes.TrimSpace(line), []byte("ref: ")); isRef {
+		s.names[0] = string(name)
+	} else {
+		s.commit = string(name)
+	}
+	return nil
+}
+
+// readRefsFile reads the file info/refs.
+func (s *refSearch) readRefsFile(text []byte) {
+	for line := range bytes.Lines(text) {
+		hash, name, _ := bytes.Cut(bytes.TrimSpace(line), []byte("\t"))
+		s.sha256 = s.sha256 || len(hash) > hashLength
+		s.consider(bytes.TrimSuffix(name, []byte("^{}")), hash)
+	}
 }
 
 // result returns the full hash of the commit.

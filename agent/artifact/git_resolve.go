@@ -12,6 +12,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/cluster/cluster/server/api"
@@ -58,7 +59,7 @@ func (f *Fetcher) searchOverHTTP(ctx context.Context, s source, search *refSearc
 	getter := f.newHTTPGetter(s)
 	defer getter.close()
 	repoURL := s.url
-	call := func(method string, at *url.URL, body []byte, read func(*packetReader) error) error {
+	call := func(method string, at *url.URL, body []byte, read func(*bufio.Reader) error) error {
 		request, err := http.NewRequestWithContext(ctx, method, at.String(), bytes.NewReader(body))
 		if err != nil {
 			return explainURLError(err, at)
@@ -74,18 +75,28 @@ func (f *Fetcher) searchOverHTTP(ctx context.Context, s source, search *refSearc
 				return err
 			}
 			repoURL = movedRepository(repoURL, resp.Request.URL)
-			return read(&packetReader{from: bufio.NewReader(body)})
+			return read(bufio.NewReader(body))
 		})
 	}
-	var listRequest []byte
-	err := call(http.MethodGet, repositoryEndpoint(repoURL, "/info/refs", "service=git-upload-pack"), nil, func(r *packetReader) (err error) {
-		listRequest, err = search.readAdvertisement(r)
+	var listRequest, refsFile []byte
+	err := call(http.MethodGet, repositoryEndpoint(repoURL, "/info/refs", "service=git-upload-pack"), nil, func(r *bufio.Reader) (err error) {
+		if start, _ := r.Peek(2 * hashLength); isRefsFile(start) {
+			refsFile, err = io.ReadAll(r)
+		} else {
+			listRequest, err = search.readAdvertisement(&packetReader{from: r})
+		}
 		return err
 	})
+	if err == nil && len(refsFile) > 0 && slices.Contains(search.names, "HEAD") {
+		err = call(http.MethodGet, repositoryEndpoint(repoURL, "/HEAD", ""), nil, search.readHeadFile)
+	}
 	if err != nil || listRequest == nil {
+		search.readRefsFile(refsFile)
 		return err
 	}
-	return call(http.MethodPost, repositoryEndpoint(repoURL, "/git-upload-pack", ""), listRequest, search.readRefs)
+	return call(http.MethodPost, repositoryEndpoint(repoURL, "/git-upload-pack", ""), listRequest, func(r *bufio.Reader) error {
+		return search.readRefs(&packetReader{from: r})
+	})
 }
 
 func (f *Fetcher) searchOverSSH(ctx context.Context, s source, search *refSearch) error {

@@ -3,6 +3,7 @@
 package artifact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,37 +66,58 @@ func (g *gitRunner) submodules(ctx context.Context, commit string) ([]submodule,
 	return modules, nil
 }
 
+// skippedSubmodule is a submodule of a project's repository that could not be fetched.
+type skippedSubmodule struct {
+	path string // relative to the outermost repository
+	err  error
+}
+
 // cloneSubmodules fetches the submodules that overlap the requested subpath. A project's files can
-// refer to the whole repository, so it also gets the others, except those that it may not read.
+// refer to the whole repository, so it then gets the others too. It may use none of them, so it skips
+// any that fails, and leaves a directory without permissions, on which every use fails.
 func (c *cloneState) cloneSubmodules(ctx context.Context, s source, modules []submodule, into *os.Root, depth int) error {
-	for _, m := range modules {
-		required := overlapsSubpath(s.subpath, path.Clean(m.path))
-		if !required && s.project == nil {
-			continue
-		}
-		if depth == maxSubmoduleDepth {
-			return fmt.Errorf("submodules are nested more than %d levels deep", maxSubmoduleDepth)
-		}
-		from, err := s.submoduleSource(m)
-		if err != nil {
-			err = invalidError{err}
-		} else {
-			err = into.MkdirAll(m.path, 0o755)
-		}
-		if err == nil {
-			err = c.cloneInto(ctx, from, into, m.path, depth+1)
-		}
+	isOutside := func(m submodule) bool { return !overlapsSubpath(s.subpath, path.Clean(m.path)) }
+	wanted := slices.DeleteFunc(slices.Clone(modules), isOutside)
+	if s.project != nil {
+		wanted = append(wanted, slices.DeleteFunc(modules, func(m submodule) bool { return !isOutside(m) })...)
+	}
+	parent := c.dir
+	for _, m := range wanted {
+		c.dir = path.Join(parent, m.path)
+		err := c.cloneSubmodule(ctx, s, m, into, depth)
 		if err == nil {
 			continue
 		}
-		err = fmt.Errorf("submodule %s, %s: %w", m.path, from, from.redact(err))
-		if required || !isInaccessible(err) {
+		if s.project == nil {
 			return err
 		}
-		s.project.skipped = append(s.project.skipped, err)
-		if err := into.RemoveAll(m.path); err != nil { // a reference to it must fail, not find an empty directory
+		c.skipped = append(c.skipped, skippedSubmodule{path.Join(parent, m.path), err})
+		if err := cmp.Or(into.RemoveAll(m.path), into.Mkdir(m.path, 0)); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func (c *cloneState) cloneSubmodule(ctx context.Context, s source, m submodule, into *os.Root, depth int) error {
+	if depth == maxSubmoduleDepth {
+		return invalidError{fmt.Errorf("submodules are nested more than %d levels deep", maxSubmoduleDepth)}
+	}
+	name := c.dir
+	if s.project == nil { // the errors of its parents name them
+		name = m.path
+	}
+	from, err := s.submoduleSource(m)
+	if err != nil {
+		err = invalidError{err}
+	} else {
+		err = into.MkdirAll(m.path, 0o755)
+	}
+	if err == nil {
+		err = c.cloneInto(ctx, from, into, m.path, depth+1)
+	}
+	if err != nil {
+		return fmt.Errorf("submodule %s, %s: %w", name, from, from.redact(causeOr(ctx, err)))
 	}
 	return nil
 }

@@ -237,6 +237,16 @@ type ProjectRunSpec struct {
 	Commit   *GitCommit                   `json:",omitempty"` // set by the node, which fetches it
 	// HeldInputs are ProjectRunReportRequest.Inputs that must not be deployed again, or "".
 	HeldInputs string `json:",omitempty"`
+	// MissingSubmodules is set by the node too.
+	MissingSubmodules []MissingSubmodule `json:",omitempty"`
+}
+
+// MissingSubmodule is a submodule that could not be fetched. The checkout has an empty directory without
+// permissions in its place.
+type MissingSubmodule struct {
+	Path      string // relative to the repository's root
+	Error     string // names the submodule, and has no credentials
+	Temporary bool   `json:",omitempty"` // the cause is an outage, not a lack of access
 }
 
 // ProjectRunInput is what a node needs to start a run's task.

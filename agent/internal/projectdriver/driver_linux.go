@@ -148,7 +148,7 @@ func (d *Driver) prepare(ctx context.Context, t driver.Task, dir runDir, notice 
 		if err != nil {
 			return p, err
 		}
-		input.Spec.Commit = &checkout.Commit
+		input.Spec.Commit, input.Spec.MissingSubmodules = &checkout.Commit, checkout.Missing
 		for _, warning := range checkout.Warnings {
 			driver.Warn(notice, warning)
 		}

@@ -64,3 +64,10 @@ func (e *Edit) notePoll(head api.GitHead, lastSuccess time.Time, urgent bool) {
 		}
 	}
 }
+
+// noteFetch clears the error of the polls if a run has fetched the repository since.
+func (e *Edit) noteFetch(run *Run) {
+	if f := &e.Fetch; f.Error != "" && run.Commit != nil && run.Target.Version == e.Version && !f.ErrorTime.After(run.StartTime) {
+		*f = FetchStatus{Head: cmp.Or(f.Head, run.Commit.Hash), LastSuccess: e.Now}
+	}
+}

@@ -262,6 +262,7 @@ func (e *Edit) finish(run *Run, result api.ProjectRunResult) {
 	previous := e.LastRun(api.RunSync)
 	run.ProjectRunResult, run.EndTime, run.Stopping = result, e.Now, nil
 	run.Options.Confirmed = nil
+	e.noteFetch(run)
 	if !run.deploys() || run.StartTime.IsZero() && result.State == api.RunCanceled {
 		return
 	}

@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"net/url"
 	"path"
 	"slices"
 	"strings"
@@ -23,6 +22,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project/giturl"
 	"github.com/cluster/cluster/internal/text/lazy"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects/imageupdate"
@@ -40,7 +40,6 @@ const (
 var (
 	namePattern = lazy.Regexp(`^[a-z0-9][a-z0-9_-]{0,62}$`)
 	refPattern  = lazy.Regexp(`^[^-\s\x00-\x1f~^:?*\[\\+][^\s\x00-\x1f~^:?*\[\\]*$`)
-	scpPattern  = lazy.Regexp(`^(?:\w[\w.-]*@)?(\w[\w.-]*):[^\s:/]\S*$|^\w[\w.-]*@(\w[\w.-]*):/[^\s/]\S*$`)
 )
 
 // CheckName validates the name of a project with settings. The rules are those of Compose.
@@ -56,18 +55,29 @@ func CheckName(name string) error {
 type gitServer struct{ scheme, host string }
 
 func parseGitURL(text string) (gitServer, error) {
-	if found := scpPattern().FindStringSubmatch(text); found != nil {
-		return gitServer{"ssh", strings.ToLower(found[1] + found[2])}, nil
+	u, err := giturl.Parse(text)
+	if err != nil {
+		return gitServer{}, err
 	}
-	u, err := url.Parse(text)
-	if err != nil || u.Hostname() == "" || !slices.Contains([]string{"https", "http", "ssh"}, u.Scheme) {
-		return gitServer{}, errors.New("the repository's URL must look like https://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH")
-	}
-	if _, hasPassword := u.User.Password(); hasPassword || u.User != nil && u.Scheme != "ssh" || u.RawQuery+u.Fragment != "" {
-		return gitServer{}, errors.New("the repository's URL must have no credentials, query or fragment, because users can read it: " +
-			"give the username, the token and the ref separately")
+	if _, hasPassword := u.User.Password(); hasPassword || u.RawQuery+u.Fragment != "" {
+		return gitServer{}, errors.New("the repository's URL must have no password, query or fragment, because users can read it: " +
+			"give the token and the ref separately")
 	}
 	return gitServer{u.Scheme, strings.ToLower(u.Host)}, nil
+}
+
+// cutUsername removes the user name from an HTTP URL, and returns it. It can be a token, so it is stored
+// with the credentials.
+func cutUsername(g *api.GitSource) (name string) {
+	u, err := giturl.Parse(g.URL)
+	if err != nil || u.Scheme == "ssh" || u.User == nil {
+		return ""
+	}
+	if _, hasPassword := u.User.Password(); !hasPassword { // otherwise the URL is refused
+		name, u.User = u.User.Username(), nil
+		g.URL = u.String()
+	}
+	return name
 }
 
 // server returns the zero value for a project without a repository.
@@ -192,13 +202,16 @@ func (e *Edit) Write(sealer vars.Sealer, r api.ProjectWriteRequest, owner api.Pr
 	if text, err := json.Marshal(r); err != nil || len(text) > maxSettingsBytes {
 		return fail(cluster.CodeTooLarge, fmt.Errorf("its settings exceed the limit of %d KB", maxSettingsBytes>>10))
 	}
-	settings := r.Settings
+	settings, username := r.Settings, ""
 	if settings.Git != nil {
 		settings.Git = new(*settings.Git)
+		username = cutUsername(settings.Git)
 	}
 	switch err := normalize(&settings); {
 	case err != nil:
 		return fail(cluster.CodeInvalid, err)
+	case username != "" && r.Credentials != nil && cmp.Or(r.Credentials.Username, username) != username:
+		return fail(cluster.CodeInvalid, errors.New("the URL and the credentials have different user names: remove one"))
 	case r.Create && e.Source() == api.SourceGit:
 		return fail(cluster.CodeRejected, fmt.Errorf("it has a repository already: change it with `%s`", e.Command("update")))
 	case r.CheckIndex != 0 && r.CheckIndex != e.Version:
@@ -234,6 +247,9 @@ func (e *Edit) Write(sealer vars.Sealer, r api.ProjectWriteRequest, owner api.Pr
 	if err := e.setCredentials(&stored, r.Credentials); err != nil {
 		return fail(cluster.CodeInvalid, err)
 	}
+	if username != "" {
+		stored.Username, stored.SuppliedBy = username, cmp.Or(stored.SuppliedBy, new(e.Owner))
+	}
 	if e.server().scheme == "http" && stored.Password != "" {
 		response.Warnings = append(response.Warnings, "the token is sent unencrypted: use an https:// URL")
 	}
@@ -243,12 +259,12 @@ func (e *Edit) Write(sealer vars.Sealer, r api.ProjectWriteRequest, owner api.Pr
 }
 
 // keepsCredentials reports whether supplied credentials stay with a new URL. Another server must not receive a
-// password, and another user must not read further repositories with them.
+// password or a user name, which can be a token. Another user must not read further repositories with them.
 func (e *Edit) keepsCredentials(before *Project, stored secrets) bool {
 	if e.Settings.Git.URL == before.Settings.Git.URL {
 		return true
 	}
-	return (stored.Password == "" || e.server() == before.server()) && (e.Owner.Token == "" || e.Owner.Token == stored.SuppliedBy.Token)
+	return (stored.Username+stored.Password == "" || e.server() == before.server()) && (e.Owner.Token == "" || e.Owner.Token == stored.SuppliedBy.Token)
 }
 
 // WriteResponse returns the response of Write again, for a retry. p can be nil.

@@ -16,22 +16,22 @@ import (
 func TestInvalidSettingsAreRefused(t *testing.T) {
 	const url = "https://git.example.org/shop.git"
 	for want, settings := range map[string]api.ProjectSettings{
-		"must look like https://":  gitSettings("file:///etc"),
-		"URL must look like":       gitSettings("/srv/git/shop"),
-		"look like https://HOST":   gitSettings("ext::sh -c id"),
-		"must have no credentials": gitSettings("https://ada:token@git.example.org/shop.git"),
-		"users can read it":        gitSettings("https://token@git.example.org/shop.git"),
-		"not a valid branch":       {Git: &api.GitSource{URL: url, Ref: "--upload-pack=x"}},
-		"must stay inside":         {Git: &api.GitSource{URL: url, Path: "a/../../b"}},
-		"must be a relative path":  {Git: &api.GitSource{URL: url, Path: "a"}, Files: []string{"../../b"}},
-		"only applies to an SSH":   {Git: &api.GitSource{URL: url, HostKey: "x"}},
-		"invalid host key":         {Git: &api.GitSource{URL: "git@host:shop", HostKey: "x"}},
-		"not in PEM format":        {Git: &api.GitSource{URL: url, CACert: "x"}},
-		"poll interval":            {Git: &api.GitSource{URL: url, Interval: -time.Second}},
-		"unknown opt-in":           {Allow: []api.ProjectOptIn{"everything"}},
-		"unknown format":           {Format: "helm"},
-		"invalid time window":      {Images: api.ImageUpdatePolicy{Window: "night"}},
-		"invalid version":          {Images: api.ImageUpdatePolicy{Versions: map[string]string{"db": "latest"}}},
+		"must look like https://": gitSettings("file:///etc"),
+		"URL must look like":      gitSettings("/srv/git/shop"),
+		"look like https://HOST":  gitSettings("ext::sh -c id"),
+		"must have no password":   gitSettings("https://ada:token@git.example.org/shop.git"),
+		"users can read it":       gitSettings("https://git.example.org/shop.git?ref=v1"),
+		"not a valid branch":      {Git: &api.GitSource{URL: url, Ref: "--upload-pack=x"}},
+		"must stay inside":        {Git: &api.GitSource{URL: url, Path: "a/../../b"}},
+		"must be a relative path": {Git: &api.GitSource{URL: url, Path: "a"}, Files: []string{"../../b"}},
+		"only applies to an SSH":  {Git: &api.GitSource{URL: url, HostKey: "x"}},
+		"invalid host key":        {Git: &api.GitSource{URL: "git@host:shop", HostKey: "x"}},
+		"not in PEM format":       {Git: &api.GitSource{URL: url, CACert: "x"}},
+		"poll interval":           {Git: &api.GitSource{URL: url, Interval: -time.Second}},
+		"unknown opt-in":          {Allow: []api.ProjectOptIn{"everything"}},
+		"unknown format":          {Format: "helm"},
+		"invalid time window":     {Images: api.ImageUpdatePolicy{Window: "night"}},
+		"invalid version":         {Images: api.ImageUpdatePolicy{Versions: map[string]string{"db": "latest"}}},
 	} {
 		_, err := newWorld(t).write(shop, api.ProjectWriteRequest{Settings: settings})
 		if cluster.CodeOf(err) != cluster.CodeInvalid || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "token@") {
@@ -134,4 +134,49 @@ func FuzzGitURL(f *testing.F) {
 			t.Errorf("%q is accepted as %+v", text, server)
 		}
 	})
+}
+
+func TestUsernameMovesFromTheURLToTheCredentials(t *testing.T) {
+	w := newWorld(t)
+	for _, c := range []struct {
+		url         string
+		given       *api.GitCredentials
+		wantURL     string
+		credentials api.GitCredentials
+	}{
+		{"https://acme-user@git.example.org/shop", &api.GitCredentials{Password: "hunter2"}, "https://git.example.org/shop", api.GitCredentials{Username: "acme-user", Password: "hunter2"}},
+		{"https://acme-user@git.example.org/app", nil, "https://git.example.org/app", api.GitCredentials{Username: "acme-user", Password: "hunter2"}},
+		{"https://acme-user@other.example.org/app", nil, "https://other.example.org/app", api.GitCredentials{Username: "acme-user"}},
+		{"https://git.example.org/app", nil, "https://git.example.org/app", api.GitCredentials{}},
+	} {
+		_, err := w.write(shop, api.ProjectWriteRequest{Settings: gitSettings(c.url), Credentials: c.given})
+		w.must(err)
+		remote, err := w.project().remote(xorSealer{})
+		w.must(err)
+		if remote.URL != c.wantURL || remote.GitCredentials != c.credentials || strings.Contains(w.stateText(), "acme-user") {
+			t.Errorf("%s: got %+v, and the state %q", c.url, remote, w.stateText())
+		}
+	}
+	_, err := w.write(shop, api.ProjectWriteRequest{Settings: gitSettings("https://ada@git.example.org/shop"), Credentials: &api.GitCredentials{Username: "bob"}})
+	if err == nil || !strings.Contains(err.Error(), "different user names") {
+		t.Errorf("two user names: %v", err)
+	}
+}
+
+func TestFetchOfARunClearsThePollsError(t *testing.T) {
+	for _, kind := range []api.ProjectRunKind{api.RunSync, api.RunDiff} {
+		w := newWorld(t)
+		_, err := w.write(shop, api.ProjectWriteRequest{Settings: gitSettings("git@git.example.org:shop")})
+		w.must(err)
+		w.must(w.try(shop, func(e *Edit) error {
+			e.notePoll(api.GitHead{Error: "the key was rejected"}, time.Time{}, true)
+			run := e.queue("1", kind, api.TriggerUser)
+			e.start(run)
+			e.finish(run, api.ProjectRunResult{State: api.RunSucceeded, Commit: &api.GitCommit{Hash: "abc"}})
+			return nil
+		}))
+		if f := w.project().Fetch; f.Error != "" || !f.FailingSince.IsZero() || f.Head != "abc" {
+			t.Errorf("after a %s: %+v", kind, f)
+		}
+	}
 }

@@ -39,7 +39,7 @@ func TestUpdateChangesOnlyWhatItsFlagsName(t *testing.T) {
 	requests := record[api.ProjectWriteRequest](s, api.ProjectWrite, func() any { return api.ProjectWriteResponse{} })
 	out, status := s.Run("project", "update", "shop", "-detach", "-ref", "v2", "-prune=false", "-allow", "host_paths,devices", "-disallow", "raw_exec",
 		"-image-versions", "db=>= 16, < 17", "-image-versions", "web=", "-password", "hunter2")
-	want := api.ProjectWriteRequest{CheckIndex: 7, Credentials: &api.GitCredentials{Username: "git", Password: "hunter2"}, Settings: api.ProjectSettings{
+	want := api.ProjectWriteRequest{CheckIndex: 7, Credentials: &api.GitCredentials{Password: "hunter2"}, Settings: api.ProjectSettings{
 		Git: &api.GitSource{URL: stored.Git.URL, Ref: "v2", Path: "deploy"}, Allow: []api.ProjectOptIn{api.OptInHostPaths, api.OptInDevices},
 		Images: api.ImageUpdatePolicy{Mode: api.ImagesNotify, Versions: map[string]string{"db": ">= 16, < 17"}}}}
 	if status != 0 || len(*requests) != 1 || !reflect.DeepEqual((*requests)[0], want) {

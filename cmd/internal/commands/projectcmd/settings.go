@@ -25,7 +25,7 @@ func gitFlags() []cli.Flag {
 		&cli.StringSliceFlag{Name: "file", Aliases: []string{"f"}, KeepSpace: true, Usage: "read `FILE`, relative to -path, instead of the usual files (repeatable)"},
 		&cli.StringFlag{Name: "format", Usage: "read the files as `FORMAT` compose, kubernetes or jobs (default: detected)"},
 		&cli.DurationFlag{Name: "interval", Usage: "poll the repository every `DURATION` (default: 1m)"},
-		&cli.StringFlag{Name: "username", Usage: "authenticate over HTTPS as `NAME` (default: git)"},
+		&cli.StringFlag{Name: "username", Usage: "authenticate over HTTPS as `NAME` (default: the user in the URL, or git)"},
 		&cli.StringFlag{Name: "password", Usage: "the password or access token for HTTPS: `TEXT|@FILE|-`; '' deletes it"},
 		&cli.StringFlag{Name: "ssh-key", Usage: "use the private key in `FILE` instead of a generated deploy key; '' generates a new one"},
 		&cli.StringFlag{Name: "host-key", Usage: "pin the SSH server's `KEY` or SHA256 fingerprint (default: that of the first connection)"},
@@ -206,7 +206,7 @@ func (s *session) applyGitFlags(r *api.ProjectWriteRequest) (err error) {
 		err = errors.New("read flag -username: it needs -password")
 	}
 	if r.Credentials.Password != "" {
-		r.Credentials.Username = cmp.Or(s.String("username"), "git")
+		r.Credentials.Username = s.String("username")
 	}
 	return err
 }
@@ -261,6 +261,9 @@ func (s *session) followChange(before *api.Project, newKey bool) error {
 		s.Out.Line("Pinned the server's host key %s: compare it with the one that the server publishes", api.HostKeyFingerprint(key))
 	}
 	switch {
+	case p.FetchError != "" && newKey && p.Settings.Git.HostKey != "" && p.Paused:
+		s.Out.Line("The project is paused: after you have added the key, preview it with `%s`, and deploy it with `%s`", s.command("diff"), s.command("resume"))
+		return nil
 	case p.FetchError != "" && newKey && p.Settings.Git.HostKey != "":
 		s.Out.Line("The project deploys within a minute after you have added the key, or at once with `%s`", s.command("sync"))
 		return nil

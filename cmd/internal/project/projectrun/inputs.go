@@ -69,6 +69,8 @@ func (r *run) noteInputs(d deployment, files *sourceFiles) (held bool) {
 func (r *run) causeOf(err error) api.RejectionCause {
 	_, isBuild := asBuildError(err)
 	switch {
+	case r.spec.Kind == api.RunSync && errors.As(err, new(*submoduleError)): // the project may get access to it
+		return api.CauseCluster
 	case r.spec.Kind != api.RunSync || r.inputs.invalid || isBuild || errors.Is(err, deploy.ErrNoServices):
 		return ""
 	case slices.ContainsFunc(problemsOf(err), func(p project.Problem) bool { return p.Code == project.ProblemImage }):

@@ -126,6 +126,9 @@ func (r *run) execute(ctx context.Context) {
 			return err
 		})
 	}
+	if !r.started {
+		err = blameSubmodules(r.spec, err)
+	}
 	r.reporter.setInterruptible(false)
 	switch unconfirmed, waits := errors.AsType[*deploy.UnconfirmedError](err); {
 	case err == nil && r.spec.Kind == api.RunDiff:
@@ -291,6 +294,9 @@ func summarize(planned *outline, format string) string {
 // a later run can succeed. Unlike transient.Is, it also gets errors that no request has caused, and
 // accepts conflicts and server errors, because a later run makes a new plan.
 func isTransient(err error) bool {
+	if missing, is := errors.AsType[*submoduleError](err); is {
+		return missing.isOutage()
+	}
 	if build, failed := asBuildError(err); failed {
 		return build.Transient
 	}

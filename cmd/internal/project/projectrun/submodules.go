@@ -1,0 +1,52 @@
+// This file explains the errors that a missing submodule causes. The node leaves a directory that nobody
+// can read in its place, so whatever uses it fails, and nothing else does.
+
+package projectrun
+
+import (
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+// submoduleError means that the project uses submodules that were not fetched.
+type submoduleError struct {
+	used  []api.MissingSubmodule
+	cause project.Problem
+}
+
+func (e *submoduleError) Error() string {
+	var reasons []string
+	for _, m := range e.used {
+		reasons = append(reasons, m.Error)
+	}
+	return "the project uses a submodule that cannot be fetched: " + strings.Join(reasons, "; ") +
+		". Give the project access to it, or remove its use: " + e.cause.String()
+}
+
+// isOutage reports whether a later fetch can succeed without a change.
+func (e *submoduleError) isOutage() bool {
+	return !slices.ContainsFunc(e.used, func(m api.MissingSubmodule) bool { return !m.Temporary })
+}
+
+// blameSubmodules returns a *submoduleError if missing submodules have caused err, and otherwise err.
+func blameSubmodules(spec api.ProjectRunSpec, err error) error {
+	if err == nil || len(spec.MissingSubmodules) == 0 {
+		return err
+	}
+	unreadable := slices.DeleteFunc(slices.Clone(problemsOf(err)), func(p project.Problem) bool { return !strings.Contains(p.Text, syscall.EACCES.Error()) })
+	used := slices.DeleteFunc(slices.Clone(spec.MissingSubmodules), func(m api.MissingSubmodule) bool {
+		return !strings.HasPrefix(spec.Settings.Git.Path+"/", m.Path+"/") &&
+			!slices.ContainsFunc(unreadable, func(p project.Problem) bool { return strings.Contains(p.Text, m.Path) })
+	})
+	if len(used) == 0 && len(unreadable) == 0 {
+		return err
+	}
+	if len(used) == 0 { // all other files are readable, but the path can be relative, or lead through a link
+		used = spec.MissingSubmodules
+	}
+	return &submoduleError{used, append(unreadable, problemsOf(err)...)[0]}
+}
