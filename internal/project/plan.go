@@ -36,6 +36,8 @@ type Request struct {
 	//   - An unchanged service that has failed since its deployment is not restarted. Its health matters only
 	//     to the changed jobs that depend on it.
 	Unattended bool `json:",omitempty"`
+	// MissingOptIns are those that the project of a run does not have. Volumes that need one are refused.
+	MissingOptIns []string `json:",omitempty"`
 	// KeepStateful keeps the servers from rolling back the jobs that write to a volume; see
 	// Record.NoAutoRevert.
 	KeepStateful bool `json:",omitempty"`

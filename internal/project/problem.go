@@ -17,6 +17,8 @@ type Problem struct {
 	Path    cluster.Path `json:",omitempty"` // in the service's job
 	Text    string
 	Fatal   bool `json:",omitempty"` // the service must not run like this
+	// OptIn is the opt-in that a project's run lacks for this, or "".
+	OptIn string `json:",omitempty"`
 
 	// The Source sets these.
 	Position string `json:",omitempty"` // FILE:LINE

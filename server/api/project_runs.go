@@ -212,6 +212,9 @@ type ProjectRunEvent struct {
 	Text string
 }
 
+// ProblemOptIn is in the plan of a run's job that cannot be registered without an opt-in, which is its subject.
+const ProblemOptIn cluster.ProblemCode = "opt_in"
+
 // MaxRunReport limits the JSON of a ProjectRunReport.
 const MaxRunReport = 128 << 10
 

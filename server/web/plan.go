@@ -35,6 +35,10 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 		return writeResult{}, err
 	}
 	snapshot := h.Core.Snapshot()
+	var optIns cluster.Problems
+	if r.run != nil && req.Colocate == nil {
+		optIns, r.run = h.runGuard(r, snapshot).MissingOptIns(job)
+	}
 	kept, err := h.admitPlannedJob(r, snapshot, job, req.Job, r.arg)
 	if err != nil {
 		return writeResult{}, err
@@ -51,10 +55,12 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	}
 	refused, _ := job.CheckSupported()
 	taskProblems := h.checkTasks(snapshot, job)
-	refused = slices.Concat(refused, taskProblems.Wrong, taskProblems.Later)
+	refused = slices.Concat(optIns, refused, taskProblems.Wrong, taskProblems.Later)
 	response.Refused = len(refused)
-	uses, variableWarnings := h.planVariables(r, snapshot, job)
-	response.Variables = uses
+	var variableWarnings cluster.Problems
+	if len(optIns) == 0 { // otherwise the templates could read the variables of another job
+		response.Variables, variableWarnings = h.planVariables(r, snapshot, job)
+	}
 	problems := distinctProblems(cluster.Refusal(refused), job.Warnings(), kept, taskProblems.Odd, variableWarnings, joblint.EmptyPool(snapshot, job), pausedBrokerWarning(snapshot), cluster.UnknownFields(req.Job))
 	response.Warnings = problems.Lines()
 	problems = slices.DeleteFunc(problems, func(p cluster.Problem) bool { return p == cluster.Problem{Text: cluster.RefusalNote} })

@@ -99,9 +99,18 @@ func TestRunIsLimitedToItsProjectEvenWithAnAdministratorAsOwner(t *testing.T) {
 	w.expect(token, "PUT /v1/jobs", shopJob("shop-web", "default", `, "cap_add": ["net_admin"]`), 200, "")
 	w.expect(token, "PUT /v1/var/nomad/jobs/shop-web", `{"Items": {"a": "b"}}`, 200, "")
 	for _, route := range []string{"PUT /v1/jobs", "PUT /v1/job/shop-web", "PUT /v1/job/shop-web/plan"} {
-		w.expect(token, route, shopJob("shop-web", "default", `, "privileged": true`), 403, "`cluster project update shop -allow privileged`")
+		privileged := shopJob("shop-web", "default", `, "privileged": true, "network_mode": "host"`)
+		if strings.HasSuffix(route, "/plan") { // it lists all that must change
+			for _, want := range []string{`"Refused":2`, "needs the opt-in privileged", "needs the opt-in host_namespaces"} {
+				w.expect(token, route, privileged, 200, want)
+			}
+		} else {
+			w.expect(token, route, privileged, 403, "`cluster project update shop -allow host_namespaces,privileged`")
+		}
 		w.expect(token, route, shopJob("shop-web", "prod", ""), 403, "")
 	}
+	w.expect(token, "PUT /v1/jobs", shopJob("shop-web", "default", `, "privileged": true`), 403, "-allow privileged") // a plan grants nothing
+	w.expect(token, "PUT /v1/job/other/plan", shopJob("other", "default", `, "privileged": true`), 403, `does not own job "other"`)
 	w.expect(token, "PUT /v1/jobs", shopJob("other", "default", ""), 403, `does not own job "other"`)
 	w.expect(token, "DELETE /v1/job/other", "", 403, `does not own job "other"`)
 	w.expect(token, "GET /v1/var/nomad/jobs/other", "", 403, "other_projects")

@@ -135,7 +135,7 @@ func (e *Engine) pinDigests(ctx context.Context, plan *ImageUpdate, jobs map[str
 // planImageStep adds a job to the plan. replaced has its new references, by the old ones.
 func (e *Engine) planImageStep(ctx context.Context, plan *ImageUpdate, v *jobVersion, replaced map[string]string) error {
 	id := v.current.ID
-	dryRun, err := e.client.PlanJob(ctx, v.next, true)
+	dryRun, err := planStoredJob(ctx, e.client, v.next, true)
 	if err != nil {
 		return fmt.Errorf("plan job %q: %w", id, err)
 	}

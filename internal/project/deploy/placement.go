@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/internal/policy/containerpolicy"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/colocate"
+	"github.com/cluster/cluster/server/api"
 )
 
 // AllowanceError means that jobs cannot run, and that some need what their namespace is not allowed.
@@ -35,7 +36,7 @@ func (e *AllowanceError) Advice() string {
 
 // checkPlacements reports what keeps any of the jobs from running.
 func (p *planner) checkPlacements(ctx context.Context) error {
-	var problems []project.Problem
+	problems := p.volumeOptIns()
 	var missing containerpolicy.Allowance
 	keptPorts := p.keptPorts()
 	for _, j := range p.selected {
@@ -67,6 +68,29 @@ func (p *planner) checkPlacements(ctx context.Context) error {
 		return err
 	}
 	return p.checkCapacity(ctx)
+}
+
+// volumeOptIns returns a problem for each volume that the servers would refuse only when it is created.
+func (p *planner) volumeOptIns() (problems []project.Problem) {
+	for _, v := range p.usedVolumes() {
+		var needed api.ProjectOptIn
+		switch sharing, stub := p.sharing[v.Name], p.volumes[v.Name]; {
+		case v.Directory != nil && p.isMissing(v.Name), sharing.Registers() && sharing.To.Share.Type == cluster.SharePath:
+			needed = api.OptInHostPaths
+		case sharing.Registers():
+			needed = api.OptInDriverOpts
+		case v.Replication != nil && len(v.Replication.Devices) > 0 &&
+			project.ChangeReplication(currentReplication(stub, v.Replication), *v.Replication, stub.RequestedCapacityMinBytes) != nil:
+			needed = api.OptInDevices
+		}
+		if slices.Contains(p.request.MissingOptIns, string(needed)) {
+			i := slices.IndexFunc(p.selected, func(j *selectedJob) bool { return slices.Contains(j.Volumes, v.Name) })
+			problem := p.selected[i].Fatal("volume %q uses a share, directory or disk of a host, which needs the opt-in %s", v.Name, needed)
+			problem.OptIn = string(needed)
+			problems = append(problems, problem)
+		}
+	}
+	return problems
 }
 
 // isDegraded reports whether a running workload already has pods without a node, as after the loss of the
@@ -152,6 +176,22 @@ func (p *planner) planPlacement(ctx context.Context, j *selectedJob) (err error)
 	return nil
 }
 
+// planStoredJob makes the dry run of a job that has no source in which to report problems. A missing opt-in
+// is then a denial, as in a registration.
+func planStoredJob(ctx context.Context, client Client, job *cluster.Job, diff bool) (*api.JobPlanResponse, error) {
+	dryRun, err := client.PlanJob(ctx, job, diff)
+	if err != nil {
+		return nil, err
+	}
+	for _, found := range dryRun.AllProblems() {
+		if found.Code == api.ProblemOptIn {
+			return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied: %s: an operator can allow it in the web UI, or with `cluster project update NAME -allow %s`",
+				found.Text, found.Subject)
+		}
+	}
+	return dryRun, nil
+}
+
 // trialSpec returns the job for a dry run, without the volumes that are not ready yet. The constraints
 // apply to its groups with data.
 func (p *planner) trialSpec(j *selectedJob, constraints ...cluster.Constraint) *cluster.Job {
@@ -227,6 +267,8 @@ func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) 
 			continue
 		case found.Code == cluster.ProblemAllowCaps, found.Code == cluster.ProblemAllowance: // see checkPlacements
 			continue
+		case found.Code == api.ProblemOptIn:
+			problem.OptIn = found.Subject
 		case found.Code == cluster.ProblemUnrunnable:
 			problem.Text, problem.Fatal, explained = "no node can run this: "+found.Subject, len(unplaceable) > 0, true
 		case found.Code == cluster.ProblemIngressTag && strings.HasPrefix(found.Subject, "ingress."):

@@ -1,12 +1,15 @@
 package deploy
 
 import (
+	"context"
 	"fmt"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
@@ -116,4 +119,35 @@ func TestDaemonSetIsCompleteWithoutSelectedNodes(t *testing.T) {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
 	}
+}
+
+// optInClient plans as the servers do for a run whose jobs all need an opt-in and a node's allowance.
+type optInClient struct{ *fakeClient }
+
+func (c optInClient) PlanJob(ctx context.Context, job *cluster.Job, diff bool) (*api.JobPlanResponse, error) {
+	plan, err := c.fakeClient.PlanJob(ctx, job, diff)
+	if err == nil {
+		plan.Refused, plan.Problems = 1, cluster.Problems{{Code: api.ProblemOptIn, Subject: "for " + job.ID, Text: "it needs an opt-in"},
+			{Code: cluster.ProblemAllowance, Subject: containerpolicy.Allowance{{Kind: containerpolicy.Capability, Value: "net_admin"}}.Encode()}}
+	}
+	return plan, err
+}
+
+func TestPlanListsAllOptInsAndAllowances(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", withVolume(nfsOptions)+"  vpn: {image: app}\n")
+		r := f.newRun()
+		r.client = optInClient{r.connection}
+		_, err := r.plan(project.Request{Unattended: true, MissingOptIns: []string{"driver_opts"}})
+		var optIns []string
+		for _, p := range wantError[*project.InvalidError](t, err).Problems {
+			optIns = append(optIns, p.OptIn)
+		}
+		if got := strings.Join(optIns, ", "); got != "driver_opts, for shop-db, for shop-vpn" || !strings.Contains(err.Error(), "cluster node allow") {
+			t.Errorf("opt-ins = %s, error = %v", got, err)
+		}
+		if _, err := planStoredJob(t.Context(), r.client, &cluster.Job{ID: "shop-db"}, false); !isDenial(err) {
+			t.Errorf("the plan of a stored job: %v, want a denial", err)
+		}
+	})
 }

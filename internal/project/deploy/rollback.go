@@ -398,7 +398,7 @@ func (p *rollbackPlanner) findObstacle(ctx context.Context, job *cluster.Job, st
 	if obstacle := project.DescribeMissing(project.MissingValues(job, stored, true), image); obstacle != "" {
 		return obstacle, nil
 	}
-	dryRun, err := p.client.PlanJob(ctx, job, false)
+	dryRun, err := planStoredJob(ctx, p.client, job, false)
 	if isRefusal(err) || p.request.KeepImpossible && isDenial(err) {
 		return fmt.Sprintf("the servers refuse its earlier version: %v", err), nil
 	}

@@ -53,6 +53,8 @@ type Scope struct {
 	RunID    string
 	ReadOnly bool
 	Allow    []api.ProjectOptIn
+
+	collected *[]need // if not nil, it receives the missing opt-ins, which are then no error
 }
 
 // Scope returns the scope of one of the project's runs.
@@ -83,6 +85,10 @@ func (s *Scope) Require(optIn api.ProjectOptIn, format string, args ...any) erro
 }
 
 func (s *Scope) require(needs ...need) error {
+	if s.collected != nil {
+		*s.collected = append(*s.collected, needs...)
+		return nil
+	}
 	var missing, reasons []string
 	for _, n := range needs {
 		if !slices.Contains(s.Allow, n.optIn) && !slices.Contains(missing, string(n.optIn)) {
@@ -195,6 +201,23 @@ func (g *Guard) Job(job *cluster.Job, planned bool) error {
 		}
 	}
 	return g.jobVariables(append(paths, acl.OwnPath(job)))
+}
+
+// MissingOptIns returns a problem for each opt-in that a planned job lacks, and the scope that has them. That
+// scope must only be used for the plan, which then also shows what else keeps the job from running.
+func (g *Guard) MissingOptIns(job *cluster.Job) (problems cluster.Problems, _ *Scope) {
+	var needs []need
+	trial, widened := *g.Scope, *g.Scope
+	trial.collected = &needs
+	_ = (&Guard{Scope: &trial, Snapshot: g.Snapshot, Open: g.Open}).Job(job, true) // it recurs when the plan is admitted
+	for _, n := range needs {
+		if !slices.Contains(widened.Allow, n.optIn) {
+			widened.Allow = append(slices.Clone(widened.Allow), n.optIn)
+			problems = append(problems, cluster.Problem{Code: api.ProblemOptIn, Subject: string(n.optIn),
+				Text: fmt.Sprintf("%s, which needs the opt-in %s", n.what, n.optIn)})
+		}
+	}
+	return problems, &widened
 }
 
 // Volume checks that the run may use a volume. With unclaimed, one that does not exist is allowed.

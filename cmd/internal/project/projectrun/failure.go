@@ -61,6 +61,7 @@ func (r *run) reject(err error) {
 	if missing, is := errors.AsType[*deploy.AllowanceError](err); is {
 		lines = append(lines, missing.Advice())
 	}
+	lines = append(lines, r.optInAdvice(problems)...) // last, because that command syncs
 	if _, is := asBuildError(err); is {
 		lines = append(lines, "", r.output.tail())
 	}

@@ -92,9 +92,6 @@ func (m *manifests) plan(ctx context.Context) (_ *outline, err error) {
 		if b.Plan == nil {
 			return nil, fmt.Errorf("namespace %q does not exist: create it", n.Name)
 		}
-		if err := m.checkVolumeOptIns(b.Plan); err != nil {
-			return nil, err
-		}
 		o.steps = lists.AppendUnique(o.steps, volumeSteps(b.Plan)...)
 		for _, j := range b.Plan.Jobs {
 			jobs[j.ID] = jobStep(j)

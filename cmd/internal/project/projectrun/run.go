@@ -103,7 +103,7 @@ func (r *run) timeout() time.Duration { return cmp.Or(r.spec.Settings.Timeout, d
 // request returns the options for the engine's plans.
 func (r *run) request() project.Request {
 	return project.Request{Unattended: true, KeepStateful: !r.spec.Settings.RollBackStateful,
-		Reseed: r.spec.Reseed, Rebuild: r.spec.Rebuild, Pull: r.spec.Pull}
+		Reseed: r.spec.Reseed, Rebuild: r.spec.Rebuild, Pull: r.spec.Pull, MissingOptIns: r.missingOptIns()}
 }
 
 // origin is the same for all refs of a repository, and for all users who upload.

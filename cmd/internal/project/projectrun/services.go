@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/project/imagebuild"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
 	"github.com/cluster/cluster/internal/project"
@@ -43,27 +42,7 @@ func (s *services) plan(ctx context.Context) (_ *outline, err error) {
 		return nil, err
 	}
 	s.outline = s.describe(s.planned)
-	return s.outline, s.checkVolumeOptIns(s.planned)
-}
-
-// checkVolumeOptIns refuses the volumes that the servers would refuse only when they are created.
-func (r *run) checkVolumeOptIns(plan *project.Plan) error {
-	for _, v := range plan.Volumes {
-		var needed api.ProjectOptIn
-		switch {
-		case v.HostPath != "", v.Sharing.Registers() && v.Sharing.To.Share.Type == cluster.SharePath:
-			needed = api.OptInHostPaths
-		case v.Sharing.Registers():
-			needed = api.OptInDriverOpts
-		case v.Replication != nil && len(v.Replication.To.Devices) > 0:
-			needed = api.OptInDevices
-		}
-		if needed != "" && !slices.Contains(r.spec.Settings.Allow, needed) {
-			return fmt.Errorf("volume %q uses a share, directory or disk of a host, which needs an operator's opt-in: allow it in the web UI, or with %s",
-				v.Name, r.commandLine("project update", r.spec.Project, "-allow", string(needed)))
-		}
-	}
-	return nil
+	return s.outline, nil
 }
 
 func (s *services) apply(ctx context.Context, o deploy.ApplyOptions) error {
