@@ -39,6 +39,7 @@ type Driver struct {
 	config    Config
 	servers   atomic.Pointer[api.Client]
 	profiles  apparmor.Loader
+	checkouts *checkoutCache
 	tempLimit int64 // in bytes
 }
 
@@ -53,6 +54,8 @@ var (
 // New returns a driver. It does not access the host yet.
 func New(c Config) *Driver {
 	return &Driver{config: c, tempLimit: maxTempBytes,
+		checkouts: &checkoutCache{dir: filepath.Join(c.Dir, "checkouts"), fetcher: c.Fetcher, logger: c.Logger, maxBytes: maxCacheBytes,
+			fetching: map[cacheKey]chan struct{}{}},
 		Tasks: rawexec.New(rawexec.Config{Name: syncjob.Driver, Processes: c.Processes, Options: rawexec.Options{Enabled: true}})}
 }
 
@@ -144,7 +147,7 @@ func (d *Driver) prepare(ctx context.Context, t driver.Task, dir runDir, notice 
 		return p, fmt.Errorf("create the run's directory: %w", err)
 	}
 	if input.Git != nil {
-		checkout, err := d.config.Fetcher.CheckOut(ctx, *input.Git, dir.source(), notice)
+		checkout, err := d.checkouts.checkOut(ctx, t.Namespace, *input.Git, dir.source(), notice)
 		if err != nil {
 			return p, err
 		}
@@ -186,8 +189,9 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 }
 
 // Run implements driver.Cleaner. It removes the files of runs that the node has forgotten, which only a
-// crash leaves behind.
+// crash leaves behind, and the checkouts that an earlier agent has cached.
 func (d *Driver) Run(ctx context.Context, known func(alloc cluster.ID) bool) {
+	d.checkouts.prune()
 	entries, _ := os.ReadDir(d.config.Dir) // missing before the first run
 	for _, entry := range entries {
 		id, _ := url.PathUnescape(entry.Name())

@@ -13,8 +13,9 @@
 //  2. nextStep compares the commit, the settings and the values with those of the last run. It
 //     queues a run, and registers its batch job (internal/project/syncjob). A new leader continues
 //     from that record.
-//  3. The node (agent/internal/projectdriver) fetches the commit afresh. It starts this binary in a
-//     container with only the checkout and the task API socket.
+//  3. The node (agent/internal/projectdriver) fetches the commit, unless it has just done so with
+//     the same credentials. It starts this binary in a container with only the checkout and the
+//     task API socket.
 //  4. There, cmd/internal/project/projectrun runs the deployment engine, unless the files
 //     are those of a failure or a rollback (see heldInputs). The servers accept its
 //     workload identity with the owner's permissions, on the routes whose endpoint in server/web
