@@ -321,6 +321,7 @@ func TestProjectFromGit(t *testing.T) {
 	t.Run("SSH", c.testSSH)
 	t.Run("node files", c.testNodeFiles)
 	t.Run("routes without a token", c.testRoutesWithoutToken)
+	t.Run("limited token", c.testLimitedToken)
 }
 
 // TestProjectFromGitSurvivesFailures interrupts deployments while their new containers are not yet healthy.

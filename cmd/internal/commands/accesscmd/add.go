@@ -114,7 +114,7 @@ func grantIn(c *cli.Context, name, namespace string) (grant, error) {
 	}
 	rules, everything, err := acl.Rules(g.permissions, g.namespace)
 	if everything && c.IsSet("namespace") {
-		err = cluster.Errorf(cluster.CodeInvalid, "grant access to %q: \"everything\" applies to all namespaces: omit -namespace, or use -may deploy", cli.TruncateInput(g.name))
+		err = cluster.Errorf(cluster.CodeInvalid, "grant access to %q: \"everything\" applies to all namespaces: omit -namespace, or use -may \"manage projects\"", cli.TruncateInput(g.name))
 	}
 	g.rules = rules
 	return g, err
@@ -175,7 +175,7 @@ func warnUnknownJobs(c *cli.Context, client *api.Client, g grant) error {
 			continue
 		}
 		if slices.Contains([]string{"read secrets", "read variables", "read vars"}, entry) {
-			return cluster.Errorf(cluster.CodeInvalid, "invalid permission %q: it would apply to a job named %q, and -may has no permission only for variables: "+
+			return cluster.Errorf(cluster.CodeInvalid, "invalid permission %q: it would apply to a job named %q, and -may cannot grant variables alone: "+
 				"use \"manage projects\", or write a policy with a variables block, and apply it with `cluster acl policy apply`", entry, name)
 		}
 		hint, verb := "", strings.TrimSuffix(entry, name)

@@ -42,7 +42,7 @@ func (s *services) plan(ctx context.Context) (_ *outline, err error) {
 		return nil, err
 	}
 	s.outline = s.describe(s.planned)
-	return s.outline, nil
+	return s.outline, s.checkCopiedPaths()
 }
 
 func (s *services) apply(ctx context.Context, o deploy.ApplyOptions) error {

@@ -4,6 +4,9 @@
 package projectrun
 
 import (
+	"errors"
+	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"syscall"
@@ -15,7 +18,7 @@ import (
 // submoduleError means that the project uses submodules that were not fetched.
 type submoduleError struct {
 	used  []api.MissingSubmodule
-	cause project.Problem
+	cause project.Problem // only its position and key are shown; its text would mislead
 }
 
 func (e *submoduleError) Error() string {
@@ -23,13 +26,27 @@ func (e *submoduleError) Error() string {
 	for _, m := range e.used {
 		reasons = append(reasons, m.Error)
 	}
-	return "the project uses a submodule that cannot be fetched: " + strings.Join(reasons, "; ") +
-		". Give the project access to it, or remove its use: " + e.cause.String()
+	return project.Problem{Position: e.cause.Position, Key: e.cause.Key, Text: "the project uses a submodule that cannot be fetched: " +
+		strings.Join(reasons, "; ") + ". Give the project access to it, or stop using it"}.String()
 }
 
 // isOutage reports whether a later fetch can succeed without a change.
 func (e *submoduleError) isOutage() bool {
 	return !slices.ContainsFunc(e.used, func(m api.MissingSubmodule) bool { return !m.Temporary })
+}
+
+// checkCopiedPaths reads the paths that a plan copies into volumes, which otherwise happens only after
+// the volumes have been created.
+func (s *services) checkCopiedPaths() error {
+	for _, v := range s.planned.Volumes {
+		if len(s.spec.MissingSubmodules) == 0 || v.Path == "" {
+			continue
+		}
+		if _, err := s.in.Files.Stamp(v.Path); errors.Is(err, fs.ErrPermission) {
+			return fmt.Errorf("read %s: %w", s.in.Files.Path(v.Path), err)
+		}
+	}
+	return nil
 }
 
 // blameSubmodules returns a *submoduleError if missing submodules have caused err, and otherwise err.
