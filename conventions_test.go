@@ -261,6 +261,8 @@ var textMatchers = map[string]string{
 	"artifact.connect":         "the SSH library's errors",
 	"composefile.Fire":         "compose-go's warnings",
 	"composefile.explain":      "compose-go's errors",
+	"composefile.explainUnset": "compose-go's errors",
+	"composefile.parseStored":  "compose-go's errors",
 	"docker.startError":        "Docker Engine's errors",
 	"docker.isVersionMismatch": "Docker Engine's errors",
 	"docker.loadImage":         "Docker Engine's errors",

@@ -320,6 +320,7 @@ func TestProjectFromGit(t *testing.T) {
 	t.Run("image update", p.testImageUpdate)
 	t.Run("SSH", c.testSSH)
 	t.Run("node files", c.testNodeFiles)
+	t.Run("stored files", c.testStoredFiles)
 	t.Run("routes without a token", c.testRoutesWithoutToken)
 	t.Run("limited token", c.testLimitedToken)
 }
@@ -421,6 +422,9 @@ func (p *gitProject) testImageUpdate(t *testing.T) {
 	if u := project.Updates; len(u) != 1 || u[0].NewDigest != digest || u[0].NewTag != "1.1" || !slices.Equal(u[0].Services, []string{"worker"}) {
 		t.Fatalf("the updates are %+v, want the digest %s and the tag 1.1 for worker", u, digest)
 	}
+	if u := project.UncheckedImages; len(u) != 2 || !strings.Contains(u[0].Reason, "base images are not checked") {
+		t.Errorf("the unchecked images are %+v, want the two that are built", u)
+	}
 	p.expectNewVersions(t, before, "worker", 0)
 
 	p.cli(t, "project", "update", p.name, "-image-updates", "apply")
@@ -461,6 +465,20 @@ func (c *gitCluster) testSSH(t *testing.T) {
 	_, err = c.Named("c").CLI(t.Context(), "project", "update", p.name, "-host-key", otherKey)
 	if err == nil || !strings.Contains(err.Error(), "has changed from "+otherKey) {
 		t.Errorf("with another pinned host key: %v", err)
+	}
+}
+
+func (c *gitCluster) testStoredFiles(t *testing.T) {
+	p, commit := c.addProject(t, "notes", api.ProjectSettings{}, map[string]string{
+		"deploy/compose.yaml": sleeperService + "    env_file: app.env\n    secrets: [key]\nsecrets: {key: {file: ../key}}\n"})
+	defer c.cli(t, "project", "remove", "-yes", p.name)
+	if run := p.expectRun(t, commit, api.RunRejected); !strings.Contains(run.Message, "projects/notes ./app.env=@./app.env ../key=@../key") {
+		t.Errorf("the rejection lacks the command: %s", run.Message)
+	}
+	c.cli(t, "var", "put", "projects/notes", "./app.env=A=first", "../key=second")
+	p.await(t, "a sync with the stored files", func(project *api.Project) bool { return project.Runs[0].State == api.RunSucceeded })
+	if got := c.cli(t, "compose", "-p", p.name, "exec", "-T", "app", "sh", "-c", "echo $A $(cat /run/secrets/key)"); strings.TrimSpace(got) != "first second" {
+		t.Errorf("the service has %q, want the content of both files", got)
 	}
 }
 

@@ -13,31 +13,48 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// The bounds of a list of tags. The largest official images have about 10,000.
-const maxTags, maxTagPages, maxTagLength = 20_000, 100, 128
+// The bounds of a list of tags. The largest official images have about 10,000 versions, and repositories
+// with a tag for each commit about 200,000 tags.
+const maxTags, maxTagPages, maxTagLength = 20_000, 1000, 128
 
-// listTags returns the repository's tags, up to the bounds. It omits those that name signatures and
-// other attachments. The endpoint must be connected.
-func (e *endpoint) listTags(ctx context.Context) (tags []string, err error) {
+// canBeVersionOf reports whether two tags have the same text before their first digit. That rules out the
+// tags of commits, pull requests and signatures, except for bare hashes, which are ruled out too.
+func canBeVersionOf(current, tag string) bool {
+	const decimal, minHashLength = "0123456789", 7
+	prefix := func(tag string) string { return tag[:strings.IndexAny(tag+"0", decimal)] }
+	isHash := len(tag) >= minHashLength && strings.Trim(tag, decimal+"abcdef") == "" && strings.Trim(tag, decimal) != ""
+	return len(tag) <= maxTagLength && prefix(tag) == prefix(current) && !isHash
+}
+
+// listTags returns the repository's tags that can be other versions of current. With an error, it
+// returns those that it has found so far. The endpoint must be connected.
+func (e *endpoint) listTags(ctx context.Context, current string) (tags []string, err error) {
 	query := "n=1000"
-	for page := 0; query != "" && page < maxTagPages && len(tags) < maxTags; page++ {
+	for page := 0; query != ""; page++ {
+		if page == maxTagPages {
+			return tags, driver.Invalidf("the list was cut after %d pages", maxTagPages)
+		}
 		resp, err := e.request(ctx, http.MethodGet, "tags/list?"+query, nil)
 		if err != nil {
-			return nil, err
+			return tags, err
 		}
 		content, err := io.ReadAll(io.LimitReader(resp.Body, maxManifestSize))
 		resp.Body.Close()
 		if err != nil {
-			return nil, err
+			return tags, err
 		}
 		var list struct{ Tags []string }
 		if err := json.Unmarshal(content, &list); err != nil {
-			return nil, driver.Invalidf("the list of tags is not valid JSON, or too long: %w", err)
+			return tags, driver.Invalidf("the list of tags is not valid JSON, or too long: %w", err)
 		}
 		for _, tag := range list.Tags {
-			if len(tag) <= maxTagLength && !strings.HasPrefix(tag, "sha256-") && len(tags) < maxTags {
-				tags = append(tags, tag)
+			if !canBeVersionOf(current, tag) {
+				continue
 			}
+			if len(tags) == maxTags {
+				return tags, driver.Invalidf("the list was cut after %d similar tags", maxTags)
+			}
+			tags = append(tags, tag)
 		}
 		query = nextPageQuery(resp.Header)
 	}

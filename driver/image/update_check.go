@@ -41,7 +41,9 @@ type UpdateStatus struct {
 	// Outdated has the deployed digests whose image differs from the tag's on one of the platforms, or
 	// that the registry no longer has. It is empty if the tag lacks one of the platforms.
 	Outdated []string
-	Tags     []string // empty if the registry does not list them
+	Tags     []string // those that can be other versions of the tag
+	// TagsError says why Tags is incomplete.
+	TagsError error
 }
 
 // The bounds of an UpdateChecker's cache.
@@ -127,8 +129,9 @@ func (c *UpdateChecker) checkAt(ctx context.Context, e *endpoint, tag string, q 
 	if status.Outdated, err = c.outdated(ctx, e, current, others, wanted); err != nil || !q.ListTags {
 		return status, err
 	}
-	status.Tags, err = e.listTags(ctx)
-	if err != nil && !e.isMirror() && !isUnavailable(err) { // the digest is useful without them
+	status.Tags, err = e.listTags(ctx, tag)
+	if err != nil && !e.isMirror() && (!isUnavailable(err) || ctx.Err() != nil) { // the digest is useful without them
+		status.TagsError = fmt.Errorf("list the tags: %w", err)
 		return status, nil
 	}
 	return status, err

@@ -162,7 +162,7 @@ func TestUpdateCheckSparesRateLimitsAndReportsOutages(t *testing.T) {
 func TestUpdateCheckListsTags(t *testing.T) {
 	r := newUpdateRegistry(t)
 	var current string
-	for _, tag := range []string{"2", "sha256-0.sig", "1"} {
+	for _, tag := range []string{"2", "sha256-0.sig", "commit-1", "12ab34c", "1"} {
 		current = r.push(tag, "linux/amd64=a")
 	}
 	if status, _, err := r.check(UpdateQuery{ListTags: true}); !slices.Equal(slices.Sorted(slices.Values(status.Tags)), []string{"1", "2"}) {
@@ -178,8 +178,39 @@ func TestUpdateCheckListsTags(t *testing.T) {
 			w.Header().Set("Docker-Content-Digest", current)
 			fmt.Fprintf(w, `{"tags": ["%d"]}`, last+1)
 		})
-		if status, _, err := r.check(UpdateQuery{ListTags: true}); len(status.Tags) != want || status.Tags[want-1] != fmt.Sprint(want) {
+		if status, _, err := r.check(UpdateQuery{ListTags: true}); len(status.Tags) != want || status.Tags[want-1] != fmt.Sprint(want) ||
+			(status.TagsError != nil) != (want < pages) {
 			t.Errorf("%d pages: got %+v, %v", pages, status, err)
+		}
+	}
+}
+
+func TestUpdateCheckReportsIncompleteTags(t *testing.T) {
+	r := newUpdateRegistry(t)
+	current := r.push("1", "linux/amd64=a")
+	for _, c := range []struct {
+		filler    string // the tag that fills the first page
+		status    int    // of the second page
+		wantTags  int
+		wantError string
+	}{
+		{"commit-1", http.StatusOK, 1, "<nil>"},
+		{"1.1", http.StatusOK, maxTags, "cut after 20000 similar tags"},
+		{"commit-1", http.StatusForbidden, 0, "403"},
+	} {
+		r.respond(func(w http.ResponseWriter, req *http.Request) {
+			w.Header().Set("Docker-Content-Digest", current)
+			if req.FormValue("last") == "" {
+				w.Header().Set("Link", `</v2/app/tags/list?last=x>; rel="next"`)
+				fmt.Fprintf(w, `{"tags": [%s"latest"]}`, strings.Repeat(`"`+c.filler+`",`, maxTags))
+				return
+			}
+			w.WriteHeader(c.status)
+			fmt.Fprint(w, `{"tags": ["2"]}`)
+		})
+		status, _, err := r.check(UpdateQuery{ListTags: true})
+		if err != nil || status.Digest != current || len(status.Tags) != c.wantTags || !strings.Contains(fmt.Sprint(status.TagsError), c.wantError) {
+			t.Errorf("%+v: got %d tags, %v, and the error %v", c, len(status.Tags), status.TagsError, err)
 		}
 	}
 }

@@ -38,11 +38,19 @@ type ImageUpdate struct {
 	// first seen at Since.
 	NewDigest string    `json:",omitempty"`
 	Since     time.Time `json:",omitzero"`
-	NewTag    string    `json:",omitempty"` // the newest version with the same form and suffix
+	NewTag    string    `json:",omitempty"` // the newest version with the same form
 	// Attempted means that NewDigest was already deployed once, and is not applied automatically again.
 	Attempted bool `json:",omitempty"`
 	// Error is set if the last check has failed. The other fields are then from an earlier one.
 	Error string `json:",omitempty"`
+}
+
+// UncheckedImage is an image that can have an update which the last check could not find.
+type UncheckedImage struct {
+	Image    string
+	Services []string // sorted
+	Reason   string
+	Failed   bool `json:",omitempty"` // the registry has not listed all tags
 }
 
 // ImageCheckRequest asks a node about an image, with the registry credentials of a namespace's tasks.
@@ -60,7 +68,9 @@ type ImageCheck struct {
 	// Outdated has those of Deployed that differ from Digest on one of the platforms. It is empty if the
 	// tag lacks one of them.
 	Outdated []string `json:",omitempty"`
-	Tags     []string `json:",omitempty"`
+	Tags     []string `json:",omitempty"` // those that can be other versions of the tag
+	// TagsError says why Tags is incomplete.
+	TagsError string `json:",omitempty"`
 	// Error is set instead if the registry did not respond, or has refused.
 	Error      string        `json:",omitempty"`
 	RetryAfter time.Duration `json:",omitempty"`

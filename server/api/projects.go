@@ -267,8 +267,9 @@ type Project struct {
 	Problems []Problem
 	// Runs has the recent runs without their Detail, newest first.
 	Runs            []ProjectRun
-	Updates         []ImageUpdate `json:",omitempty"`
-	ImagesCheckedAt time.Time     `json:",omitzero"`
+	Updates         []ImageUpdate    `json:",omitempty"`
+	UncheckedImages []UncheckedImage `json:",omitempty"`
+	ImagesCheckedAt time.Time        `json:",omitzero"`
 }
 
 // ProjectService is one job of a project.

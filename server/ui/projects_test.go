@@ -76,6 +76,8 @@ func TestFailedImageCheckIsNotShownAsCurrent(t *testing.T) {
 	w.expect(w.get(shopPage), http.StatusOK, "Up to date")
 	p.Updates[0].Error = "rate limit"
 	w.expect(w.get(shopPage), http.StatusOK, "Check failed", "rate limit", "!Up to date")
+	p.Updates, p.UncheckedImages = nil, []api.UncheckedImage{{Image: "db:16", Reason: "the list was cut", Failed: true}}
+	w.expect(w.get(shopPage), http.StatusOK, "not fully checked", "Check failed", "the list was cut")
 }
 
 func TestRepositoryTextStaysText(t *testing.T) {

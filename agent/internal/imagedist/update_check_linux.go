@@ -31,6 +31,9 @@ func (d *Distributor) serveUpdateCheck(w http.ResponseWriter, request *http.Requ
 	defer cancel()
 	status, err := d.checkForUpdate(ctx, asked)
 	result := api.ImageCheck{Digest: status.Digest, Outdated: status.Outdated, Tags: status.Tags}
+	if status.TagsError != nil {
+		result.TagsError = fmt.Sprintf("%.1000s", status.TagsError)
+	}
 	if err != nil {
 		result = api.ImageCheck{Error: fmt.Sprintf("%.1000s", err), RetryAfter: image.RetryAfter(err)}
 	}

@@ -23,15 +23,20 @@ type ImageUpdateRequest struct {
 
 // ImageUpdate is the plan for deploying new digests.
 type ImageUpdate struct {
-	Jobs []project.JobStep // those that change, with their Diff
-	Held []project.HeldJob // those that use an image, and stay as they are
-	// Volumes are those that Jobs can change, sorted by name. See project.Record.DataWriters.
-	Volumes []api.VolumeStub
-	// Unsaved has the IDs of the jobs through which they also change data outside of cluster volumes.
-	Unsaved  []string
+	Jobs     []project.JobStep // those that change, with their Diff
+	Held     []project.HeldJob // those that use an image, and stay as they are
+	Writes   []DataWrite       // one for each of Jobs
 	Warnings []string
 
 	versionChange
+}
+
+// DataWrite is the data that one job can change with its new images. See project.Record.DataWriters.
+type DataWrite struct {
+	Images  []string         // as in ImageUpdateRequest.Digests, sorted
+	Volumes []api.VolumeStub // sorted by name
+	// Unsaved has the IDs of the jobs through which it also changes data outside of cluster volumes.
+	Unsaved []string
 }
 
 // PlanImageUpdate looks up the new images, finds the jobs whose pinned images they replace, and writes
@@ -147,6 +152,12 @@ func (e *Engine) planImageStep(ctx context.Context, plan *ImageUpdate, v *jobVer
 			v.submission.Source = strings.ReplaceAll(v.submission.Source, `"`+before+`"`, `"`+after+`"`)
 		}
 	}
+	var write DataWrite
+	for _, reference := range slices.Sorted(maps.Keys(replaced)) {
+		name, _, _ := strings.Cut(reference, "@")
+		write.Images = lists.AppendUnique(write.Images, name)
+	}
+	plan.Writes = append(plan.Writes, write)
 	plan.versions, plan.basis.JobIndexes[id] = append(plan.versions, v), v.current.JobModifyIndex
 	plan.Jobs = append(plan.Jobs, project.JobStep{ID: id, Services: []string{e.serviceName(id)}, Action: project.ActionUpdate,
 		Type: v.next.Type, Diff: dryRun.Diff})
@@ -158,27 +169,25 @@ func (e *Engine) findWrittenVolumes(ctx context.Context, plan *ImageUpdate, jobs
 	if err != nil {
 		return err
 	}
-	written := map[string]api.VolumeStub{}
-	var writers []*cluster.Job
-	for _, v := range plan.versions {
-		writers = append(writers, e.record.DataWriters(v.current, jobs)...)
-	}
-	for _, job := range writers {
-		unsaved := project.WritesHostPaths(job) ||
-			slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.HasAnonymousVolumes() })
-		for _, name := range project.WrittenVolumes(job) {
-			if stub, exists := volumes[name]; exists {
-				written[name] = stub
-			} else { // it is in a node's configuration
-				unsaved = true
+	for i, v := range plan.versions {
+		write, names := &plan.Writes[i], []string(nil)
+		for _, job := range e.record.DataWriters(v.current, jobs) {
+			unsaved := project.WritesHostPaths(job) ||
+				slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.HasAnonymousVolumes() })
+			for _, name := range project.WrittenVolumes(job) {
+				if _, exists := volumes[name]; exists {
+					names = lists.AppendUnique(names, name)
+				} else { // it is in a node's configuration
+					unsaved = true
+				}
+			}
+			if unsaved {
+				write.Unsaved = lists.AppendUnique(write.Unsaved, job.ID)
 			}
 		}
-		if unsaved {
-			plan.Unsaved = lists.AppendUnique(plan.Unsaved, job.ID)
+		for _, name := range slices.Sorted(slices.Values(names)) {
+			write.Volumes = append(write.Volumes, volumes[name])
 		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(written)) {
-		plan.Volumes = append(plan.Volumes, written[name])
 	}
 	return nil
 }

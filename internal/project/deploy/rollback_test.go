@@ -274,7 +274,7 @@ func TestMigrationOfAnotherServicesDataIsKept(t *testing.T) {
 
 		f.registry["tool@"+newDigest] = newDigest
 		update, err := r.PlanImageUpdate(r.ctx, ImageUpdateRequest{Digests: map[string]string{"tool": newDigest}})
-		if f.must(err); len(update.Jobs) != 1 || len(update.Volumes) != 2 {
+		if f.must(err); len(update.Jobs) != 1 || len(update.Writes[0].Volumes) != 2 {
 			t.Errorf("plan = %s, want the migration, and a backup of the two volumes of db", toJSON(t, update))
 		}
 	})

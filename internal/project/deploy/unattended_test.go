@@ -329,10 +329,12 @@ func TestImageUpdateReplacesDigest(t *testing.T) {
 
 		f.registry["app@"+newDigest] = newDigest
 		plan, err := r.PlanImageUpdate(r.ctx, request)
-		if f.must(err); len(plan.Jobs) != 2 || len(plan.Volumes) != 2 || len(plan.Held) != 1 || len(plan.Warnings) != 1 {
+		if f.must(err); len(plan.Jobs) != 2 || len(plan.Writes) != 2 || len(plan.Writes[0].Volumes) != 2 || len(plan.Held) != 1 || len(plan.Warnings) != 1 {
 			t.Errorf("plan = %s, want two jobs, the volumes of db, a held job and a warning", toJSON(t, plan))
 		}
-		wantList(t, "Unsaved", plan.Unsaved, "shop-host")
+		wantList(t, "Unsaved of db", plan.Writes[0].Unsaved)
+		wantList(t, "Unsaved of host", plan.Writes[1].Unsaved, "shop-host")
+		wantList(t, "Images of host", plan.Writes[1].Images, "app")
 		f.must(r.UpdateImages(r.ctx, plan, ApplyOptions{}))
 		f.expect("shop-db: stopped=false starts=2", "shop-web: stopped=false starts=1", "shop-idle: stopped=true")
 		f.expectUpToDate(unattended)

@@ -116,6 +116,11 @@ func (f *finder) findImageUpdates(p *projects.Project) {
 			failures = append(failures, u.Image+": "+u.Error)
 		}
 	}
+	for _, u := range p.UncheckedImages {
+		if u.Failed {
+			failures = append(failures, u.Image+": "+u.Reason)
+		}
+	}
 	if len(failures) > 0 {
 		problem := projectProblem(api.ProblemImageCheckFailed, p)
 		problem.Title, problem.Detail = "Project "+qualified(p.Namespace, p.Name)+" cannot check for image updates", failures[0]

@@ -59,6 +59,9 @@ func TestProjectProblems(t *testing.T) {
 		"new tag": {func(e *projects.Edit) {
 			e.Updates = []api.ImageUpdate{{Image: "db:1", Services: []string{"db"}, NewTag: "2", NewDigest: "sha256:a", Attempted: true}}
 		}, "warning image-update: Project shop can update db:1 to 2: It is used by db"},
+		"incomplete tags": {func(e *projects.Edit) {
+			e.UncheckedImages = []api.UncheckedImage{{Image: "app:main", Reason: "stopped"}, {Image: "db:1", Reason: "cut", Failed: true}}
+		}, "warning image-check-failed: Project shop cannot check for image updates: db:1: cut"},
 		"registry outage": {func(e *projects.Edit) { e.Updates = []api.ImageUpdate{{Image: "db:1", Error: "timeout"}} },
 			"warning image-check-failed: Project shop cannot check for image updates: db:1: timeout"},
 	} {

@@ -132,7 +132,10 @@ func (c *controller) checkImages(ctx context.Context, d dueCheck) checkResult {
 		}
 	}
 	if ctx.Err() == nil {
-		c.store(ctx, d, func(e *Edit) { e.noteImages(images, found) })
+		c.store(ctx, d, func(e *Edit) {
+			e.noteImages(images, found)
+			e.UncheckedImages = uncheckedImages(sn, c.Open, jobs[p.Key], images, found)
+		})
 	}
 	return result
 }
@@ -184,6 +187,9 @@ func (e *Edit) noteImages(images []*deployedImage, found map[*deployedImage]api.
 				if text := e.Settings.Images.Versions[service]; text != "" {
 					constraints = append(constraints, text)
 				}
+			}
+			if result.TagsError != "" {
+				result.Tags = append(slices.Clip(result.Tags), old.NewTag)
 			}
 			u.NewTag = cleanText(imageupdate.NewestTag(image.tag, result.Tags, constraints))
 		}

@@ -2,6 +2,7 @@ package projects
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -144,6 +145,41 @@ func TestOnlyDigestsThatTheClusterHasPinnedAreCompared(t *testing.T) {
 		if want := []string{"postgres:16.1 16.4", "redis sha256:new"}; !slices.Equal(got, want) {
 			t.Errorf("updates = %q, want %q", got, want)
 		}
+	})
+}
+
+func TestImagesThatCannotBeComparedAreListed(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.setImage(api.ImageCheck{Digest: "sha256:old"})
+		w.images["docker.io/library/redis:latest"] = w.images[postgres]
+		w.submitPinned(shop, "redis")
+		for service, image := range map[string]string{"named": "postgres:16.1@sha256:old", "untagged": "nginx@sha256:old",
+			"unpinned": "caddy:latest", "resolved": "app:${meta.tag}"} {
+			w.submit(shop, service, image)
+		}
+		w.configure(shop, api.ProjectSettings{Images: api.ImageUpdatePolicy{Mode: api.ImagesNotify}})
+		got, want := w.project().UncheckedImages, []string{"only the node resolves", "not a version", "a digest and no tag", "new digests are not checked"}
+		if !slices.EqualFunc(got, want, func(u api.UncheckedImage, text string) bool { return strings.Contains(u.Reason, text) && !u.Failed }) {
+			t.Errorf("unchecked = %+v, want %q", got, want)
+		}
+	})
+	for tag, listed := range map[string]bool{"sha-4e2c1ea": true, "stable": false, "1.2": false} {
+		if reason := uncheckedReason(&deployedImage{ImageUpdate: api.ImageUpdate{Digest: "sha256:old"}, tag: tag}, api.ImageCheck{}); (reason != "") != listed {
+			t.Errorf("the pinned tag %s has the reason %q", tag, reason)
+		}
+	}
+}
+
+func TestIncompleteTagsKeepTheKnownTagAndDoNotBlockDigests(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.setImage(api.ImageCheck{Digest: "sha256:old", Tags: []string{"16.4"}})
+		w.watchImages(shop, api.ImageUpdatePolicy{Mode: api.ImagesApply})
+		w.setImage(api.ImageCheck{Digest: "sha256:new", Tags: []string{"16.2"}, TagsError: "refused"})
+		w.pass(defaultImageInterval)
+		if p := w.project(); p.Updates[0].NewTag != "16.4" || len(p.UncheckedImages) != 1 || !p.UncheckedImages[0].Failed {
+			t.Errorf("updates = %+v, unchecked = %+v", p.Updates, p.UncheckedImages)
+		}
+		w.expectRuns("images running")
 	})
 }
 

@@ -285,7 +285,7 @@ func (e *Edit) setSettings(settings api.ProjectSettings, owner api.ProjectOwner)
 	e.Settings, e.Owner, e.Version = &settings, owner, max(e.Version, e.sn.Index())+1
 	e.Interruptions, e.InterruptedSince = 0, time.Time{}
 	if settings.Images.Mode == "" {
-		e.Updates = nil
+		e.Updates, e.UncheckedImages = nil, nil
 	}
 	for i := range e.Runs {
 		if run := &e.Runs[i]; run.State == api.RunPending && !run.plansUpload() {

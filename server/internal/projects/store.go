@@ -68,8 +68,9 @@ type Project struct {
 	InterruptedSince time.Time `json:",omitzero"`
 	Runs             []Run     `json:",omitempty"` // newest first
 
-	Updates      []api.ImageUpdate `json:",omitempty"`
-	TriedDigests []string          `json:",omitempty"` // those that a run has deployed, successfully or not
+	Updates         []api.ImageUpdate    `json:",omitempty"`
+	UncheckedImages []api.UncheckedImage `json:",omitempty"`
+	TriedDigests    []string             `json:",omitempty"` // those that a run has deployed, successfully or not
 }
 
 // FetchStatus is the outcome of the polls, as of the last one that had a new outcome.

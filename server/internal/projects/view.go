@@ -73,7 +73,7 @@ func (v View) Project(key Key) *api.Project {
 		out.Settings, out.SettingsIndex, out.Owner, out.DeployKey, out.HasWebhook = p.Settings, p.Version, &p.Owner, p.DeployKey, p.HasWebhook
 	}
 	out.Head, out.LastFetch, out.FetchError, out.FetchFailingSince = p.Fetch.Head, p.Fetch.LastSuccess, p.Fetch.Error, p.Fetch.FailingSince
-	out.LastSuccess, out.Updates = p.LastSuccess, p.Updates
+	out.LastSuccess, out.Updates, out.UncheckedImages = p.LastSuccess, p.Updates, p.UncheckedImages
 	return out
 }
 

@@ -120,3 +120,16 @@ func TestCommitTextCannotForgeOutput(t *testing.T) {
 		}
 	}
 }
+
+func TestUncheckedImageIsNotShownAsCurrent(t *testing.T) {
+	for wantStatus, failed := range []bool{false, true} {
+		s := newSession(t, api.Project{Settings: &api.ProjectSettings{Images: api.ImageUpdatePolicy{Mode: api.ImagesNotify}}, ImagesCheckedAt: time.Unix(1, 0),
+			UncheckedImages: []api.UncheckedImage{{Image: "app:4e2c1ea", Reason: "the reason", Failed: failed}}})
+		if out, status := s.Run("project", "updates", "shop"); status != wantStatus || !strings.Contains(out, "the reason") || strings.Contains(out, "No image updates") {
+			t.Errorf("updates: status %d, want %d\n%s", status, wantStatus, out)
+		}
+		if out, _ := s.Run("project", "status", "shop"); !strings.Contains(out, "the reason") {
+			t.Errorf("status lacks the image:\n%s", out)
+		}
+	}
+}

@@ -98,6 +98,7 @@ func statusCommand(app *cli.App) *cli.Command {
 		s.section("Services", serviceRows(p))
 		s.section("Volumes", s.volumeRows(p))
 		s.section("Image Updates", s.updateRows(p))
+		s.section(uncheckedTitle, uncheckedRows(p))
 		s.section("Recent Runs", s.runRows(p))
 		s.printProblems(p)
 		return nil
@@ -196,6 +197,16 @@ func (s *session) updateRows(p *api.Project) [][]string {
 			note = "the last check has failed: " + u.Error
 		}
 		rows = append(rows, []string{u.Image, strings.Join(u.Services, ","), digest, orDash(u.NewTag), note})
+	}
+	return rows
+}
+
+const uncheckedTitle = "Images Not Fully Checked"
+
+func uncheckedRows(p *api.Project) [][]string {
+	rows := [][]string{{"Image", "Services", "Reason"}}
+	for _, u := range p.UncheckedImages {
+		rows = append(rows, []string{u.Image, strings.Join(u.Services, ","), u.Reason})
 	}
 	return rows
 }
@@ -329,12 +340,17 @@ func updatesCommand(app *cli.App) *cli.Command {
 		switch {
 		case s.WantsStructured():
 			err = s.PrintStructured(append([]api.ImageUpdate{}, p.Updates...))
-		case len(p.Updates) == 0:
+		case len(p.Updates)+len(p.UncheckedImages) == 0:
 			s.Out.Line("No image updates; last checked %s", since(s.Out, p.ImagesCheckedAt))
+		case len(p.Updates) == 0:
+			s.Out.Line("Found no updates, but these images can have some; last checked %s", since(s.Out, p.ImagesCheckedAt))
+			s.Out.Table(uncheckedRows(p))
 		default:
 			s.Out.Table(s.updateRows(p))
+			s.section(uncheckedTitle, uncheckedRows(p))
 		}
-		if slices.ContainsFunc(p.Updates, func(u api.ImageUpdate) bool { return u.Error != "" }) {
+		if slices.ContainsFunc(p.Updates, func(u api.ImageUpdate) bool { return u.Error != "" }) ||
+			slices.ContainsFunc(p.UncheckedImages, func(u api.UncheckedImage) bool { return u.Failed }) {
 			err = cmp.Or(err, errors.New("not all images could be checked"))
 		}
 		return err

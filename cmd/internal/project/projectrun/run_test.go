@@ -329,9 +329,13 @@ func TestImageUpdateNeedsVerifiedBackup(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := &run{backups: map[string]string{}, reporter: newReporter(api.ProjectRunSpec{}, "", nil, io.Discard)}
-			err := r.backUp(t.Context(), backupNode{&c.node}, &deploy.ImageUpdate{Volumes: []api.VolumeStub{{Name: "data"}}, Unsaved: c.unsaved})
-			if c.want == "" && (err != nil || r.backups["data"] == "") || c.want != "" && (!strings.Contains(fmt.Sprint(err), c.want) || isTransient(err)) {
-				t.Errorf("error = %v, want %q", err, c.want)
+			m := &images{run: r, skipped: map[string]string{}, planned: &deploy.ImageUpdate{Writes: []deploy.DataWrite{
+				{Images: []string{"db:1"}, Volumes: []api.VolumeStub{{Name: "data"}}, Unsaved: c.unsaved}, {Images: []string{"stateless:1"}}}}}
+			_, checkErr := m.skipWhere(t.Context(), backupNode{&c.node}, m.checkBackups)
+			_, err := m.skipWhere(t.Context(), backupNode{&c.node}, m.backUp)
+			if err = errors.Join(checkErr, err); err != nil || m.skipped["stateless:1"] != "" || (r.backups["data"] != "") != (c.want == "") ||
+				(m.skipped["db:1"] == "") != (c.want == "") || !strings.Contains(m.skipped["db:1"], c.want) {
+				t.Errorf("skipped = %q, backups = %q, error = %v, want only db:1 skipped, for %q", m.skipped, r.backups, err, c.want)
 			}
 		})
 	}
