@@ -36,6 +36,21 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 	if err != nil {
 		return nil, err
 	}
+	missing := r.missingFiles(loaded, files)
+	if len(missing) > 0 { // with empty files, the plan finds what else must change
+		o.Stored = maps.Clone(o.Stored)
+		for _, file := range loaded.Missing {
+			o.Stored[file.Path] = ""
+		}
+		if loaded, err = composefile.Load(ctx, o); err != nil {
+			return nil, &project.InvalidError{Project: r.spec.Project, Problems: append(missing, problemsOf(err)...)}
+		}
+	}
+	if profiles := loaded.AllServices().GetProfiles(); len(loaded.Services) == 0 && len(profiles) > 0 {
+		slices.Sort(profiles)
+		return nil, fmt.Errorf("the files define no enabled service, so nothing was changed or pruned: activate one of the profiles %s, as with %s",
+			strings.Join(profiles, ", "), r.commandLine("project update", r.spec.Project, "-profile", cluster.ShellWord(profiles[0])))
+	}
 	warn := func(text string) { r.reporter.addProblem(parseProblem(text, false)) }
 	for _, text := range loaded.Warnings {
 		warn(text)
@@ -47,13 +62,13 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 	}
 	local := &projectdir.Files{Dir: loaded.WorkingDir, Checkout: true}
 	source := &composeSource{Translator: &composefile.Translator{Project: loaded, Files: local, Namespace: r.spec.Namespace}, inputs: map[string]string{}}
-	if problems := append(r.missingFiles(loaded, files), source.inspect(ctx, files)...); len(problems) > 0 {
-		return nil, &project.InvalidError{Project: r.spec.Project, Problems: problems}
+	if problems := source.inspect(ctx, files); len(problems) > 0 {
+		return nil, &project.InvalidError{Project: r.spec.Project, Problems: append(missing, problems...)}
 	}
 	uploader := projectcli.Uploader{Context: r.command, Client: r.client, Namespace: r.spec.Namespace}
 	builder := uploader.NewBuilder(loaded, warn)
 	builder.Choice = "cluster"
-	return &services{run: r, builder: builder,
+	return &services{run: r, builder: builder, missing: missing,
 		in: deploy.Input{Source: source, Files: local, Uploader: uploader, Builder: builder, CheckTasks: projectcli.TaskChecker(r.command)}}, nil
 }
 
@@ -112,9 +127,6 @@ func (s *composeSource) inspect(ctx context.Context, files *sourceFiles) (proble
 	for _, name := range s.ServiceNames() {
 		paths := localPaths(s.Project, s.Services[name])
 		for _, path := range slices.Sorted(maps.Keys(paths)) {
-			if slices.ContainsFunc(s.Missing, func(m composefile.MissingFile) bool { return m.Path == s.Files.Path(path) }) {
-				continue
-			}
 			if files.used = append(files.used, s.Files.Path(path)); strings.HasPrefix(path, "~") || !files.contains(s.Files.Path(path)) {
 				problems = append(problems, s.problem(name, path+" is outside of the project's source, and files of the node cannot be read: "+
 					"add the file to the source, or store its content in the project's values", paths[path]...))

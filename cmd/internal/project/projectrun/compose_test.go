@@ -102,3 +102,12 @@ func TestStoredFilesAreNeverPrinted(t *testing.T) {
 		}
 	}
 }
+
+func TestMissingFilesDoNotHideOtherProblems(t *testing.T) {
+	r := newTestRun(t, writeSource(t, "compose.yaml", web+"    env_file: web.env\n    volumes: ['~/data:/a']\n"), api.ProjectRunSpec{Kind: api.RunSync})
+	r.execute(t.Context())
+	if report := r.reporter.snapshot(); report.State != api.RunRejected || report.Awaits != "" ||
+		!strings.Contains(report.Detail.Error, "lacks ./web.env") || !strings.Contains(report.Detail.Error, "home directory") {
+		t.Errorf("report = %+v, want a final rejection with both problems", report)
+	}
+}

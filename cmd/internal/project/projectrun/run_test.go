@@ -53,7 +53,7 @@ func writeSource(t *testing.T, files ...string) (root string) {
 func newTestRun(t *testing.T, root string, spec api.ProjectRunSpec) *run {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case r.Method != http.MethodGet:
+		case r.Method != http.MethodGet && !strings.HasSuffix(r.URL.Path, "/plan"): // a plan is a dry run
 			t.Errorf("the run calls %s %s, want no write", r.Method, r.URL)
 			http.Error(w, "refused", http.StatusForbidden)
 		case r.URL.Path == "/v1/var/"+api.ProjectVariablePath("shop"):
@@ -103,7 +103,7 @@ const (
 func TestEmptyOrBrokenSourceIsRejected(t *testing.T) {
 	expectRejected(t, ":0: app does not exist…nothing was changed or pruned", "compose.yaml", web)
 	expectRejected(t, ":0: directory app has no Compose file…", "compose.yaml", web, "app/README", "")
-	expectRejected(t, ":0: …no enabled service", "app/compose.yaml", web+"    profiles: [other]\n")
+	expectRejected(t, ":0: the files define no enabled service…`cluster project update shop -profile other`", "app/compose.yaml", web+"    profiles: [other]\n")
 	expectRejected(t, ":0: …empty", "app/compose.yaml", "")
 	expectRejected(t, "app/compose.yaml:4: …", "app/compose.yaml", web+"    ports: a: b\n")
 	expectRejected(t, "app/compose.yaml:4: …imgae: unknown key", "app/compose.yaml", web+"    imgae: app\n")

@@ -25,6 +25,7 @@ type services struct {
 	*run
 	in      deploy.Input
 	builder *imagebuild.ComposeBuilder // nil for job files
+	missing []project.Problem          // of files for which in has empty ones, so it must not be deployed
 	planned *project.Plan
 	outline *outline
 }
@@ -38,7 +39,16 @@ func (r *run) openJobs(files *sourceFiles) (deployment, error) {
 func (s *services) plan(ctx context.Context) (_ *outline, err error) {
 	request := s.request()
 	request.Origin, request.RemoveOrphans = s.origin(), s.spec.Settings.Prune
-	if s.planned, err = s.engine.Plan(ctx, s.in, request); err != nil {
+	s.planned, err = s.engine.Plan(ctx, s.in, request)
+	if len(s.missing) > 0 {
+		s.inputs.invalid = true
+		if invalid, is := errors.AsType[*project.InvalidError](err); is {
+			invalid.Problems = slices.Concat(s.missing, invalid.Problems)
+			return nil, err
+		}
+		return nil, &project.InvalidError{Project: s.spec.Project, Problems: s.missing}
+	}
+	if err != nil {
 		return nil, err
 	}
 	s.outline = s.describe(s.planned)
