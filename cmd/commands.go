@@ -85,6 +85,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 		storagecmd.Command(app),
 		backupcmd.Command(app),
 		imagecmd.Command(app),
+		imagecmd.Registry(app),
 		prunecmd.Command(app, imagecmd.PruneLayers),
 		servicecmd.Command(app),
 		ingresscmd.Command(app),
@@ -119,7 +120,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 // commandGroups sorts the visible top-level commands by purpose, for `cluster -h` and the reference.
 var commandGroups = []cli.CommandGroup{
 	{Title: "Workload Commands", Names: []string{"job", "compose", "kube", "project", "alloc", "deployment", "eval", "wait"}},
-	{Title: "Data Commands", Names: []string{"var", "volume", "storage", "backup", "image", "prune"}},
+	{Title: "Data Commands", Names: []string{"var", "volume", "storage", "backup", "image", "registry", "prune"}},
 	{Title: "Networking Commands", Names: []string{"service", "ingress", "port-forward"}},
 	{Title: "Monitoring Commands", Names: []string{"status", "problems", "notify", "top", "events", "monitor", "doctor", "ui"}},
 	{Title: "Cluster Management Commands", Names: []string{"init", "agent", "join-token", "node", "server", "upgrade", "leave", "recover", "operator"}},

@@ -298,7 +298,12 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 			return pushed, err
 		}
 	}
-	cached, local, err := d.images.Find(c.Ref, use)
+	cached, local, logins := image.Image{}, false, d.config.Docker.Logins
+	if logins.AllowsCached(ctx, t.Namespace, c.Ref, c.OwnCredentials()) {
+		cached, local, err = d.images.Find(c.Ref, use)
+	} else if archive != "" {
+		err = image.RestrictedArchiveError(c.Ref)
+	}
 	if err != nil {
 		return cached, err
 	}
@@ -310,9 +315,11 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 		return cached, nil
 	}
 	var pulled image.Image
-	pull := image.TaskPull{Task: t, Ref: c.Ref, Forced: required, Cached: local, Reserved: reservedID, Notice: notice, Pull: func(ctx context.Context) (err error) {
-		pulled, err = d.pull(ctx, c, use, notice)
-		return err
+	pull := image.TaskPull{Task: t, Ref: c.Ref, Forced: required, Cached: local, Reserved: reservedID, Notice: notice, Pull: func(ctx context.Context) error {
+		return logins.Pull(ctx, t.Namespace, c.Ref, c.OwnCredentials(), func(login *image.Credentials, verify bool) (err error) {
+			pulled, err = d.pull(ctx, c, login, verify, use, notice)
+			return err
+		})
 	}}
 	standbyID, err := pull.Run(ctx, d.config.Docker.Standby)
 	switch {
@@ -328,11 +335,13 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 	return pulled, image.SuggestPushed(ctx, d.config.Docker.Neighbours, t.Namespace, c.Ref, err)
 }
 
-// pull pulls a container's image with its credentials, pull policy and timeout.
-func (d *Driver) pull(ctx context.Context, c docker.Container, use image.Use, notice func(string)) (image.Image, error) {
-	auth, err := c.Credentials(ctx, notice)
-	if err != nil {
-		return image.Image{}, err
+// pull pulls a container's image with its credentials, pull policy and timeout. auth and verify are as in
+// image.PullFunc.
+func (d *Driver) pull(ctx context.Context, c docker.Container, auth *image.Credentials, verify bool, use image.Use, notice func(string)) (_ image.Image, err error) {
+	if auth == nil {
+		if auth, err = c.Credentials(ctx, notice); err != nil {
+			return image.Image{}, err
+		}
 	}
 	if limit := c.PullTimeout(); limit > 0 {
 		var cancel context.CancelFunc
@@ -340,7 +349,7 @@ func (d *Driver) pull(ctx context.Context, c docker.Container, use image.Use, no
 		defer cancel()
 	}
 	fresh, required := c.PullPolicy()
-	return d.images.Pull(ctx, image.Request{Ref: c.Ref, Auth: auth, Fresh: fresh, Registry: required, Use: use}, notice)
+	return d.images.Pull(ctx, image.Request{Ref: c.Ref, Auth: auth, Fresh: fresh || verify, Registry: required || verify, Use: use}, notice)
 }
 
 // Exec implements driver.Executor.

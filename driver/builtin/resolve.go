@@ -14,15 +14,21 @@ const describeTimeout = 12 * time.Second
 
 // ResolveImage returns the registry image that a name refers to; see [image.Store.Resolve].
 func (d *Driver) ResolveImage(ctx context.Context, name string) (image.Resolved, error) {
+	return d.ResolveImageWith(ctx, name, nil)
+}
+
+// ResolveImageWith is like ResolveImage. Unless auth is nil, it replaces the node's credentials.
+func (d *Driver) ResolveImageWith(ctx context.Context, name string, auth *image.Credentials) (image.Resolved, error) {
 	ref, err := image.Parse(name)
 	if err != nil {
 		return image.Resolved{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	auth, err := d.config.Docker.Options.NodeCredentials(ctx, ref)
-	if err != nil {
-		return image.Resolved{}, err
+	if auth == nil {
+		if auth, err = d.config.Docker.Options.NodeCredentials(ctx, ref); err != nil {
+			return image.Resolved{}, err
+		}
 	}
 	return d.images.Resolve(ctx, ref, auth)
 }

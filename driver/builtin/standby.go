@@ -17,7 +17,7 @@ import (
 // TaskImage describes the image of a task that has started.
 func (d *Driver) TaskImage(_ context.Context, t driver.Task) (image.TaskImage, error) {
 	options := d.config.Docker.Options
-	ref, credentials, err := options.StandbySource(t)
+	ref, credentials, err := d.config.Docker.StandbySource(t)
 	if ref == nil {
 		return image.TaskImage{}, err
 	}

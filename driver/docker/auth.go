@@ -22,7 +22,7 @@ import (
 // is anonymous.
 func (o Options) credentials(ctx context.Context, c taskConfig, ref reference.Named, notice func(string)) (*image.Credentials, error) {
 	if c.Auth != nil {
-		return &image.Credentials{Username: c.Auth.Username, Password: c.Auth.Password, ServerAddress: c.Auth.ServerAddress}, nil
+		return c.ownCredentials(), nil
 	}
 	found, err := o.nodeCredentials(ctx, reference.Domain(ref))
 	if err != nil && !c.AuthSoftFail && (o.Auth.Config != "" || o.Auth.Helper != "") {
@@ -32,6 +32,20 @@ func (o Options) credentials(ctx context.Context, c taskConfig, ref reference.Na
 		driver.Warn(notice, "pulling without credentials: "+err.Error())
 	}
 	return found, nil
+}
+
+// ownCredentials returns those of the task's auth block, or nil.
+func (c taskConfig) ownCredentials() *image.Credentials {
+	if c.Auth == nil {
+		return nil
+	}
+	return &image.Credentials{Username: c.Auth.Username, Password: c.Auth.Password, ServerAddress: c.Auth.ServerAddress}
+}
+
+// hasMirrors reports whether the engine pulls an image through mirrors. It sends them the registry's
+// credentials.
+func hasMirrors(r image.Registries, ref reference.Named) bool {
+	return len(r.Mirrors[reference.Domain(ref)]) > 0
 }
 
 // nodeCredentials returns the node's credentials for a registry, or nil if it has none.

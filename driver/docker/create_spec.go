@@ -130,6 +130,9 @@ func (c Container) Credentials(ctx context.Context, notice func(string)) (*image
 	return c.options.credentials(ctx, c.config, c.Ref, notice)
 }
 
+// OwnCredentials returns those of the task's auth block, or nil.
+func (c Container) OwnCredentials() *image.Credentials { return c.config.ownCredentials() }
+
 // PullIdleTimeout returns how long a pull may go without progress.
 func (o Options) PullIdleTimeout() time.Duration {
 	timeout, _ := parseDuration(o.PullActivityTimeout)

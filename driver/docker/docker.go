@@ -63,7 +63,9 @@ type Config struct {
 	Neighbours image.Peers
 	// Standby provides the images that are kept for jobs. It may be nil.
 	Standby image.Standby
-	Logger  *slog.Logger // nil disables logging
+	// Logins provides the registry logins of namespaces. It may be nil.
+	Logins *image.Logins
+	Logger *slog.Logger // nil disables logging
 }
 
 // WithRemark appends Remark, if set, to a health description.
@@ -308,19 +310,27 @@ func (d *Driver) isStarted(ctx context.Context, id string) (bool, error) {
 // reserved image is used regardless of the pull policy: the old task may already be stopped, so the
 // start must not wait for a registry.
 func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, ref reference.Named, reserved string, notice func(string)) (reference.Named, error) {
+	allowed := d.config.Logins.AllowsCached(ctx, t.Namespace, ref, c.ownCredentials())
 	if c.Load != "" {
+		if !allowed {
+			return nil, wrap(image.RestrictedArchiveError(ref), "start task %q", t.Name)
+		}
 		return ref, wrap(d.loadImage(ctx, t, c, ref), "start task %q", t.Name)
 	}
 	localRef, id, err := d.findImage(ctx, ref)
 	if err != nil {
 		return nil, cause.Image(fmt.Errorf("start task %q: pull image %q: inspect local image: %w", t.Name, reference.FamiliarString(ref), err))
 	}
-	local := id != ""
+	local := id != "" && allowed
 	if local && (id == reserved || !c.ForcePull && !image.IsLatest(ref)) {
 		return localRef, nil
 	}
 	pull := image.TaskPull{Task: t, Ref: ref, Forced: c.ForcePull, Cached: local, Reserved: reserved, Notice: notice,
-		Pull: func(ctx context.Context) error { return d.pullForTask(ctx, c, ref, local || c.ForcePull, notice) }}
+		Pull: func(ctx context.Context) error {
+			return d.config.Logins.Pull(ctx, t.Namespace, ref, c.ownCredentials(), func(login *image.Credentials, verify bool) error {
+				return d.pullForTask(ctx, c, ref, login, local || c.ForcePull || verify, notice)
+			})
+		}}
 	standbyID, err := pull.Run(ctx, d.config.Standby)
 	if standbyID != "" {
 		if standbyID != id {

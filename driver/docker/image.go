@@ -29,11 +29,24 @@ func parseImage(task, text string) (reference.Named, error) {
 	return ref, nil
 }
 
-// pullForTask is pull with a task's credentials and timeout.
-func (d *Driver) pullForTask(ctx context.Context, c taskConfig, ref reference.Named, strict bool, notice func(string)) error {
-	found, err := d.config.Options.credentials(ctx, c, ref, notice)
-	if err != nil {
-		return err
+// pullForTask is pull with a task's credentials and timeout. login is its namespace's, or nil.
+func (d *Driver) pullForTask(ctx context.Context, c taskConfig, ref reference.Named, login *image.Credentials, strict bool, notice func(string)) (err error) {
+	if login != nil {
+		info, err := d.engineInfo(ctx)
+		if err != nil {
+			return pullError(ref, err)
+		}
+		if hasMirrors(registriesFor(reference.Domain(ref), info.Info.RegistryConfig), ref) {
+			driver.Warn(notice, "pulling without the namespace's registry login, which Docker Engine would send to its mirrors: "+
+				"remove registry-mirrors from daemon.json, or use the built-in runtime")
+			login = nil
+		}
+	}
+	found := login
+	if found == nil {
+		if found, err = d.config.Options.credentials(ctx, c, ref, notice); err != nil {
+			return err
+		}
 	}
 	auth, err := encodeAuth(found)
 	if err != nil {

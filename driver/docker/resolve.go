@@ -3,6 +3,7 @@
 package docker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -45,6 +46,11 @@ func (d *Driver) RegistryAccess(ctx context.Context, name string) (image.Access,
 // ResolveImage returns the registry image that a name refers to, or else the engine's own image of
 // that name. Errors are those of [image.Registries.Describe].
 func (d *Driver) ResolveImage(ctx context.Context, name string) (image.Resolved, error) {
+	return d.ResolveImageWith(ctx, name, nil)
+}
+
+// ResolveImageWith is like ResolveImage. Unless auth is nil, it replaces the node's credentials.
+func (d *Driver) ResolveImageWith(ctx context.Context, name string, auth *image.Credentials) (image.Resolved, error) {
 	ref, err := image.Parse(name)
 	if err != nil {
 		return image.Resolved{}, err
@@ -53,6 +59,7 @@ func (d *Driver) ResolveImage(ctx context.Context, name string) (image.Resolved,
 	if err != nil {
 		return image.Resolved{}, err
 	}
+	access.Credentials = cmp.Or(auth, access.Credentials)
 	localRef, id, err := d.findImage(ctx, ref)
 	if err != nil {
 		return image.Resolved{}, err
@@ -66,7 +73,8 @@ func (d *Driver) ResolveImage(ctx context.Context, name string) (image.Resolved,
 	limited, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	found, err := access.Registries.Describe(limited, ref, access.Credentials, cached, d.config.Neighbours)
-	if cluster.CodeOf(err) == cluster.CodeUnavailable && !image.IsRegistryResponse(err) { // the engine may have a proxy
+	mayAskEngine := auth == nil || !hasMirrors(access.Registries, ref)
+	if mayAskEngine && cluster.CodeOf(err) == cluster.CodeUnavailable && !image.IsRegistryResponse(err) { // the engine may have a proxy
 		if digest, engineErr := d.engineDigest(ctx, ref, access.Credentials); engineErr == nil {
 			found.Digest = digest
 		} else if errors.Is(image.PullError(ref, engineErr), driver.ErrInvalid) {

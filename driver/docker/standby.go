@@ -27,17 +27,24 @@ func standbyName(ref reference.Named, id string) (reference.Named, error) {
 
 // StandbySource returns a task's image, and a function that finds its credentials. The image is nil
 // after an error, and if the task cannot use a standby image.
-func (o Options) StandbySource(t driver.Task) (reference.Named, func(context.Context) (*image.Credentials, error), error) {
-	c, ref, err := o.parseTask(t)
+func (config Config) StandbySource(t driver.Task) (reference.Named, func(context.Context) (*image.Credentials, error), error) {
+	c, ref, err := config.Options.parseTask(t)
 	if err != nil || c.Load != "" || c.ForcePull {
 		return nil, nil, err
 	}
-	return ref, func(ctx context.Context) (*image.Credentials, error) { return o.credentials(ctx, c, ref, nil) }, nil
+	return ref, func(ctx context.Context) (*image.Credentials, error) {
+		if c.Auth == nil {
+			if login, _ := config.Logins.For(ctx, t.Namespace, ref); login != nil { // the caller retries a refusal
+				return login, nil
+			}
+		}
+		return config.Options.credentials(ctx, c, ref, nil)
+	}, nil
 }
 
 // TaskImage describes the image of a task that has started.
 func (d *Driver) TaskImage(ctx context.Context, t driver.Task) (image.TaskImage, error) {
-	ref, credentials, err := d.config.Options.StandbySource(t)
+	ref, credentials, err := d.config.StandbySource(t)
 	if ref == nil {
 		return image.TaskImage{}, err
 	}

@@ -52,7 +52,7 @@ func (s *Store) Base(ctx context.Context, namespace string, r Request, verifiedI
 	r.Fresh = r.Fresh || cached.Shared == nil && (cached.Private == nil || cached.ID != verifiedID)
 	if b.Image, err = s.Pull(ctx, r, notice); err != nil {
 		if missing, ok := errors.AsType[missingImageError](err); ok { // the usual remedies name a task's options
-			err = fmt.Errorf("pull image %q: registry %s does not have it for this platform, or denied access: correct the name, run `docker login`, or push the image: %w",
+			err = fmt.Errorf("pull image %q: registry %s does not have it for this platform, or denied access: correct the name, run `cluster registry login %[2]s`, or push the image: %w",
 				reference.FamiliarString(r.Ref), reference.Domain(r.Ref), missing)
 		}
 		return nil, SuggestPushed(ctx, s.config.Neighbours, namespace, r.Ref, err)

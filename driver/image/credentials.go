@@ -16,6 +16,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/cluster/cluster/internal/text/registryhost"
 )
 
 // Credentials authenticate to a registry. They must never appear in messages, labels or logs.
@@ -94,12 +96,12 @@ func readDockerConfig(path string) (dockerConfig, error) {
 // there are none.
 func (c dockerConfig) credentials(ctx context.Context, domain string) (*Credentials, error) {
 	for address, helper := range c.CredHelpers {
-		if registryHost(address) == registryHost(domain) {
+		if registryhost.Of(address) == registryhost.Of(domain) {
 			return runCredentialHelper(ctx, helper, serverAddress(domain))
 		}
 	}
 	for address, entry := range c.Auths {
-		if registryHost(address) != registryHost(domain) {
+		if registryhost.Of(address) != registryhost.Of(domain) {
 			continue
 		}
 		auth := Credentials{
@@ -127,7 +129,7 @@ func (c dockerConfig) credentials(ctx context.Context, domain string) (*Credenti
 
 // serverAddress returns the key under which Docker stores a registry's credentials.
 func serverAddress(domain string) string {
-	if registryHost(domain) == "docker.io" {
+	if registryhost.Of(domain) == "docker.io" {
 		return "https://index.docker.io/v1/"
 	}
 	return domain
@@ -183,18 +185,4 @@ func decodeAuth(text string) (user, password string, err error) {
 		err = errors.New("no colon")
 	}
 	return user, strings.TrimRight(password, "\x00"), err
-}
-
-// registryHost returns the registry host of an address, with Docker Hub's aliases normalized to
-// docker.io.
-func registryHost(address string) string {
-	_, after, ok := strings.Cut(address, "://")
-	if ok {
-		address = after
-	}
-	address, _, _ = strings.Cut(address, "/")
-	if address == "index.docker.io" || address == "registry-1.docker.io" {
-		return "docker.io"
-	}
-	return address
 }

@@ -169,7 +169,7 @@ func explainPull(ref reference.Named, status int, err error) error {
 		}
 		err = fmt.Errorf("pull image %q: rate limited by registry %s: %s, or use credentials or a mirror: %w", image, registry, wait, err)
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
-		err = driver.Invalidf("pull image %q: registry %s denied access, or the image does not exist: check the name and the credentials in option \"auth\": %w", image, registry, missingImageError{err})
+		err = driver.Invalidf("pull image %q: registry %s denied access, or the image does not exist: check the name, and run `cluster registry login %[2]s` or correct option \"auth\": %w", image, registry, missingImageError{err})
 	case status == http.StatusNotFound:
 		if _, pinned := ref.(reference.Digested); pinned {
 			err = missingDigestError{err}

@@ -93,7 +93,7 @@ func (e *endpoint) authorize(ctx context.Context, u *url.URL, c challenge) error
 		if e.push {
 			own += ",push"
 		}
-		if !slices.Contains(scopes, own) {
+		if e.repository != "" && !slices.Contains(scopes, own) {
 			scopes = slices.Insert(scopes, 0, own) // some token servers read only the first scope
 		}
 	}

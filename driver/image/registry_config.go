@@ -20,6 +20,8 @@ import (
 
 	"github.com/distribution/reference"
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/cluster/cluster/internal/text/registryhost"
 )
 
 // Registries configures a node's access to registries. Registries and mirrors are identified as in
@@ -94,12 +96,12 @@ func (r Registries) endpoints(ctx context.Context, ref reference.Named, own *Cre
 		if err != nil {
 			return nil, fmt.Errorf("invalid registry mirror: %w", err)
 		}
-		auth, err := r.Keys.For(ctx, registryHost(mirror.Host))
+		auth, err := r.Keys.For(ctx, registryhost.Of(mirror.Host))
 		if err != nil {
 			return nil, err
 		}
 		for _, layout := range mirrorLayouts(mirror.Path) {
-			all = append(all, &endpoint{registries: r, host: registryHost(mirror.Host), plainHTTP: mirror.Scheme == "http", upstream: domain,
+			all = append(all, &endpoint{registries: r, host: registryhost.Of(mirror.Host), plainHTTP: mirror.Scheme == "http", upstream: domain,
 				apiPath: layout.apiPath, repository: path.Join(layout.project, repository), auth: auth})
 		}
 	}
@@ -140,7 +142,7 @@ func (r Registries) isInsecure(host string) bool {
 		if network, err := netip.ParsePrefix(entry); err == nil {
 			return network.Contains(address)
 		}
-		return strings.EqualFold(registryHost(entry), host)
+		return strings.EqualFold(registryhost.Of(entry), host)
 	})
 }
 

@@ -27,11 +27,11 @@ const registryTimeout = 20 * time.Second
 // endpoint is a repository at a registry or mirror. It is safe for concurrent use.
 type endpoint struct {
 	registries Registries
-	host       string // as in image names
-	plainHTTP  bool   // a mirror whose address starts with http://
-	upstream   string // the registry that a mirror serves; "" for the registry itself
-	apiPath    string // usually "/v2"
-	repository string
+	host       string       // as in image names
+	plainHTTP  bool         // a mirror whose address starts with http://
+	upstream   string       // the registry that a mirror serves; "" for the registry itself
+	apiPath    string       // usually "/v2"
+	repository string       // "" for a login
 	auth       *Credentials // nil for anonymous access
 	push       bool         // the endpoint is used for pushing
 

@@ -21,6 +21,8 @@ type ImageSource struct {
 	AlwaysBuild bool `json:",omitempty"`
 	// Inputs, if it is set, identifies all that the image is built from. Other inputs need a new build.
 	Inputs string `json:",omitempty"`
+	// Auth has the task's own credentials, or is nil.
+	Auth *RegistryAuth `json:"-"`
 }
 
 // NeedsBuild reports whether the image must be built without looking it up first.

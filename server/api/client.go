@@ -157,6 +157,9 @@ func (c *Client) sendWith(ctx context.Context, method, path string, q Query, bod
 	if q.requestID != "" {
 		req.Header.Set(HeaderRequestID, q.requestID)
 	}
+	if q.registryAuth != nil {
+		q.registryAuth.SetHeader(req.Header)
+	}
 	maps.Copy(req.Header, headers)
 	if c.config.Token != "" {
 		req.Header.Set(HeaderToken, c.config.Token)

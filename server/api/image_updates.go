@@ -60,6 +60,8 @@ type ImageCheckRequest struct {
 	Deployed  []string `json:",omitempty"` // the digests to compare the tag with
 	Platforms []string `json:",omitempty"` // such as linux/arm64; none means the node's
 	ListTags  bool     `json:",omitempty"`
+	// Credentials replace the node's. Nodes up to 0.4.0 ignore them.
+	Credentials *RegistryCredentials `json:",omitempty"`
 }
 
 // ImageCheck is what a registry has now.

@@ -37,7 +37,7 @@ var (
 func imageRoutes() []Route {
 	return []Route{ImagesList, ImagePush, ImageDelete, ImagePartWrite, ImagePartRead, ImageResolve, ImageBuildCreate, ImageBuildRead, ImageBuildDelete, ImageBuildAttach,
 		ImageUsageRead, ImagePrune, NodeImageParts, SelfImages, SelfImageNote, SelfImage, SelfImageUse, SelfImageLike,
-		NodeStandbyImages, SelfServiceImage}
+		NodeStandbyImages, SelfServiceImage, RegistriesList, RegistryLogin, RegistryLogout, SelfRegistryLogin, NodeRegistryCheck}
 }
 
 // MaxImagePiece limits a chunk's uncompressed size in bytes, and roughly its compressed size.

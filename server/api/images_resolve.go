@@ -34,10 +34,16 @@ const resolveImageTimeout = 20 * time.Second
 // CodeNotFound only if the image does not exist or the registry denies access, and CodeUnavailable
 // if the node or the registry is unreachable.
 func (c *Client) ResolveImage(ctx context.Context, node cluster.ID, namespace, name string) (*ResolvedImage, error) {
+	return c.ResolveImageWith(ctx, node, namespace, name, nil)
+}
+
+// ResolveImageWith is like ResolveImage, for a task with its own credentials. auth may be nil. Nodes up
+// to 0.4.0 ignore it.
+func (c *Client) ResolveImageWith(ctx context.Context, node cluster.ID, namespace, name string, auth *RegistryCredentials) (*ResolvedImage, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, resolveImageTimeout,
 		cluster.Errorf(cluster.CodeUnavailable, "resolve image %q: node %s did not respond within %v", name, node.Short(), resolveImageTimeout))
 	defer cancel()
-	q := Query{Namespace: namespace, Params: url.Values{"node_id": {node.String()}, "image": {name}}}
+	q := Query{Namespace: namespace, Params: url.Values{"node_id": {node.String()}, "image": {name}}, registryAuth: auth}
 	out, _, err := read[*ResolvedImage](ctx, c, ImageResolve.Path, q)
 	if cluster.CodeOf(err) == cluster.CodeNotFound && cluster.ReasonOf(err) != cluster.ErrorImageUnresolved { // the node or the route is missing
 		return nil, cluster.Errorf(cluster.CodeRejected, "resolve image %q on node %s: %v: check that the node exists, and that it and the servers are up to date", name, node.Short(), err)

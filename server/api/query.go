@@ -46,7 +46,8 @@ type Query struct {
 	Reverse   bool          // newest first
 	Params    url.Values    // route-specific parameters
 
-	requestID string // see HeaderRequestID
+	requestID    string               // see HeaderRequestID
+	registryAuth *RegistryCredentials // see HeaderRegistryAuth
 }
 
 // Meta describes the state from which a response was made.

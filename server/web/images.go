@@ -307,13 +307,18 @@ func (h *apiHandler) updateImageHolder(r *request) (writeResult, error) {
 // canReadImages reports whether a node may read a namespace's images: it has an allocation of the
 // namespace, or holds one of its images.
 func canReadImages(sn *state.Snapshot, node cluster.ID, namespace string) bool {
-	for a := range sn.AllocsByNode(node) {
-		if a.Namespace() == namespace && a.Occupies() {
+	for image := range sn.Images(namespace) {
+		if isImageHolder(image, node) {
 			return true
 		}
 	}
-	for image := range sn.Images(namespace) {
-		if isImageHolder(image, node) {
+	return runsNamespace(sn, node, namespace)
+}
+
+// runsNamespace reports whether a node has a live allocation of the namespace.
+func runsNamespace(sn *state.Snapshot, node cluster.ID, namespace string) bool {
+	for a := range sn.AllocsByNode(node) {
+		if a.Namespace() == namespace && a.Occupies() {
 			return true
 		}
 	}

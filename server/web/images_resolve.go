@@ -21,7 +21,11 @@ func (h *apiHandler) nodeOfImageName(r *request) (cluster.ID, error) {
 		return cluster.ID{}, err
 	}
 	if image == nil {
-		return h.nodeOfQuery(r)
+		node, err := h.nodeOfQuery(r)
+		if err != nil {
+			return node, err
+		}
+		return node, h.attachRegistryLogin(r, sn, node, name)
 	}
 	for _, holder := range image.Holders {
 		if n := sn.Node(holder.NodeID); holder.Whole && n != nil && n.Alive() {

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects"
+	"github.com/cluster/cluster/server/internal/registries"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 )
@@ -156,6 +157,10 @@ func (h *apiHandler) deleteNamespace(r *request) (writeResult, error) {
 	}
 	if all := projects.All(h.Core.Snapshot(), r.arg); len(all) > 0 {
 		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: it has projects: remove them first, starting with `%s`", r.arg, all[0].Command("remove"))
+	}
+	if all := registries.List(h.Core.Snapshot(), r.arg); len(all) > 0 {
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: it has registry logins: remove them first, starting with `cluster registry logout -namespace %s %s`",
+			r.arg, r.arg, all[0].Registry)
 	}
 	result, err := h.Core.Apply(r.Context(), &state.DeleteNamespace{At: time.Now().UnixNano(), RequestID: r.requestID(), Name: r.arg})
 	if err == nil {

@@ -18,7 +18,7 @@ func (h *apiHandler) endpoints() map[api.Route]endpoint {
 		h.storage.endpoints(), projects.endpoints(),
 		h.jobEndpoints(), h.scalingEndpoints(), h.launchEndpoints(), h.allocEndpoints(), h.evalEndpoints(),
 		h.deploymentEndpoints(), h.actionEndpoints(), h.portForwardEndpoints(), h.lookupEndpoints(),
-		h.imageEndpoints(), h.imageBuildEndpoints(), h.variableEndpoints(), h.unusedEndpoints(),
+		h.imageEndpoints(), h.imageBuildEndpoints(), h.registryEndpoints(), h.variableEndpoints(), h.unusedEndpoints(),
 		h.nodeEndpoints(), h.drainEndpoints(), h.nodePoolEndpoints(), h.namespaceEndpoints(), h.quotaEndpoints(),
 		h.serviceEndpoints(), h.serviceRuleEndpoints(), h.declaredServiceEndpoints(), h.networkEndpoints(),
 		h.certificateEndpoints(), h.ingressHostEndpoints(), h.scaleToZeroEndpoints(),

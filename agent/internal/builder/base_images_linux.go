@@ -68,6 +68,10 @@ func (all *baseImages) pull(ctx context.Context, source dockerfile.Source, base 
 	}
 	request := image.Request{Ref: ref, Auth: b.request.Credentials[reference.Domain(ref)], Fresh: b.request.Pull, Registry: b.request.Pull,
 		Platform: source.Platform, Use: image.Use{By: all.holder(source)}}
+	var loginErr error
+	if request.Auth == nil { // builds have their own store, and Base checks the access to it
+		request.Auth, loginErr = b.driver.config.Logins.For(ctx, b.task.Namespace, ref)
+	}
 	if request.Auth == nil {
 		if request.Auth, err = b.driver.config.Options.NodeCredentials(ctx, ref); err != nil {
 			return err
@@ -81,6 +85,9 @@ func (all *baseImages) pull(ctx context.Context, source dockerfile.Source, base 
 			b.session.Report(buildsession.Event{Type: buildsession.EventStatus, Step: int(step), Text: text})
 		}
 	})
+	if err != nil && loginErr != nil {
+		return fmt.Errorf("%w; cannot get the namespace's registry login: %v", err, loginErr)
+	}
 	if err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ type Config struct {
 	// Disabled returns why the node must not build now, or nil. It must not block.
 	Disabled func() error
 	Peers    image.Peers             // nil if there are none
+	Logins   *image.Logins           // likewise
 	Blobs    func() *image.BlobStore // receives the results; it may return nil until the node has started
 	Fetcher  *artifact.Fetcher       // for ADD
 	Logger   *slog.Logger

@@ -93,6 +93,9 @@ func (d Dir) Images() string { return filepath.Join(string(d), "images") }
 // StandbyImages returns the directory that records which images are kept for which jobs.
 func (d Dir) StandbyImages() string { return filepath.Join(string(d), "standby-images") }
 
+// ImageAccess returns the directory that records who may use the images that needed a registry login.
+func (d Dir) ImageAccess() string { return filepath.Join(string(d), "image-access") }
+
 // Engine returns the file that names the selected container engine.
 func (d Dir) Engine() string { return filepath.Join(string(d), "engine") }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/docker"
+	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/jail"
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/internal/build/buildjob"
@@ -87,10 +88,14 @@ func (s *Set) open() error {
 	if s.Standby, err = imagedist.OpenStandby(s.cfg.Dir.StandbyImages(), s.cfg.Images); err != nil {
 		s.cfg.Logger.Warn("cannot read all records of standby images; those images are fetched again", "err", err)
 	}
+	var logins *image.Logins
+	if s.cfg.Images != nil {
+		logins = s.cfg.Images.OpenLogins(s.cfg.Dir.ImageAccess())
+	}
 	sup := Supervisor{client, []*rawexec.Driver{raw}}
 	containers, err := s.openContainers(docker.Config{
 		Options: dockerOptions, Dir: s.cfg.Dir.Docker(), NodeID: id, CoreMHz: core, Resolvers: s.cfg.Resolvers, ShareDNSPort: s.cfg.ShareDNSPort,
-		Neighbours: s.cfg.Images, Standby: s.Standby, Logger: s.cfg.Logger,
+		Neighbours: s.cfg.Images, Standby: s.Standby, Logins: logins, Logger: s.cfg.Logger,
 	}, &sup)
 	if err != nil {
 		return err
@@ -118,7 +123,7 @@ func (s *Set) open() error {
 		}
 	}
 	if s.Drivers[buildjob.Driver] == nil && s.cfg.Images != nil {
-		s.openBuilder(dockerOptions, containers, &sup)
+		s.openBuilder(dockerOptions, logins, containers, &sup)
 	}
 	if s.Drivers[syncjob.Driver] == nil {
 		s.Projects = projectdriver.New(projectdriver.Config{Dir: s.cfg.Dir.ProjectRuns(), Processes: Processes{client}, Fetcher: s.cfg.Fetcher, Logger: s.cfg.Logger})
@@ -135,7 +140,7 @@ func (s *Set) open() error {
 }
 
 // openBuilder creates the driver of image builds. containers is the driver of other containers.
-func (s *Set) openBuilder(options docker.Options, containers driver.Driver, sup *Supervisor) {
+func (s *Set) openBuilder(options docker.Options, logins *image.Logins, containers driver.Driver, sup *Supervisor) {
 	engine, _ := containers.(*docker.Driver)
 	disabled := func() error {
 		switch {
@@ -149,7 +154,7 @@ func (s *Set) openBuilder(options docker.Options, containers driver.Driver, sup 
 		return nil
 	}
 	s.Builder = builder.New(builder.Config{Dir: s.cfg.Dir.Builds(), Processes: Processes{sup.Client}, Options: options, Disabled: disabled,
-		Peers: s.cfg.Images, Blobs: s.cfg.Images.Blobs, ReclaimSpace: s.cfg.Images.ReclaimSpace, Fetcher: s.cfg.Fetcher, Logger: s.cfg.Logger})
+		Peers: s.cfg.Images, Logins: logins, Blobs: s.cfg.Images.Blobs, ReclaimSpace: s.cfg.Images.ReclaimSpace, Fetcher: s.cfg.Fetcher, Logger: s.cfg.Logger})
 	s.cfg.Images.SetBuildCache(s.Builder)
 	s.Drivers[buildjob.Driver], sup.processDrivers = s.Builder, append(sup.processDrivers, s.Builder.Steps)
 }

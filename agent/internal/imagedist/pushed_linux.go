@@ -33,6 +33,7 @@ type Distributor struct {
 	layerSource atomic.Pointer[LayerSource]     // nil if no registry images are shared
 	resolver    atomic.Pointer[Resolver]        // nil if the node has no container runtime
 	updates     image.UpdateChecker
+	logins      *image.Logins // nil before OpenLogins
 
 	self       cluster.ID
 	members    func() []cluster.Member
@@ -119,6 +120,7 @@ func (d *Distributor) Register(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+api.ImagePartRead.Path, d.exportBlob)
 	mux.HandleFunc("GET "+api.ImageResolve.Path, d.serveResolve)
 	mux.HandleFunc(api.NodeImageCheck.Method+" "+api.NodeImageCheck.Path, d.serveUpdateCheck)
+	mux.HandleFunc(api.NodeRegistryCheck.Method+" "+api.NodeRegistryCheck.Path, d.serveRegistryCheck)
 	mux.HandleFunc("GET "+api.ImageUsageRead.Path, handle(d.serveUsage))
 	mux.HandleFunc("PUT "+api.ImagePrune.Path, handle(d.servePrune))
 	mux.HandleFunc("PUT "+api.NodeImageParts.Path, handle(func(request *http.Request, depot *image.BlobStore) (any, error) {

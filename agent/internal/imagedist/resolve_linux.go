@@ -21,7 +21,7 @@ import (
 
 // Resolver is a container runtime that resolves the names of images that were not pushed.
 type Resolver interface {
-	ResolveImage(ctx context.Context, name string) (image.Resolved, error)
+	ResolveImageWith(ctx context.Context, name string, auth *image.Credentials) (image.Resolved, error)
 	RegistryAccess(ctx context.Context, name string) (image.Access, error)
 }
 
@@ -36,7 +36,8 @@ func (d *Distributor) serveResolve(w http.ResponseWriter, request *http.Request)
 	ctx, cancel := context.WithTimeout(request.Context(), resolveTimeout)
 	defer cancel()
 	query := request.URL.Query()
-	found, pushed, err := d.resolve(ctx, cmp.Or(query.Get("namespace"), cluster.DefaultNamespace), query.Get("image"))
+	found, pushed, err := d.resolve(ctx, cmp.Or(query.Get("namespace"), cluster.DefaultNamespace), query.Get("image"),
+		imageCredentials(api.RegistryCredentialsOf(request.Header)))
 	if err != nil {
 		code := cluster.CodeOf(err)
 		if ctx.Err() != nil {
@@ -61,7 +62,8 @@ func envNames(env []string) (names []string) {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
-func (d *Distributor) resolve(ctx context.Context, namespace, name string) (found image.Resolved, isPushed bool, err error) {
+// resolve uses the node's credentials if auth is nil.
+func (d *Distributor) resolve(ctx context.Context, namespace, name string, auth *image.Credentials) (found image.Resolved, isPushed bool, err error) {
 	ref, err := image.Parse(name)
 	if err != nil {
 		return found, false, cluster.Errorf(cluster.CodeInvalid, "%w", err)
@@ -78,7 +80,14 @@ func (d *Distributor) resolve(ctx context.Context, namespace, name string) (foun
 	if runtime == nil {
 		return found, false, cluster.Errorf(cluster.CodeRejected, "this node runs no containers")
 	}
-	found, err = (*runtime).ResolveImage(ctx, name)
+	if d.logins.AllowsCached(ctx, namespace, ref, auth) {
+		found, err = (*runtime).ResolveImageWith(ctx, name, auth)
+		return found, false, err
+	}
+	access, err := d.registryAccess(ctx, name, auth)
+	if err == nil {
+		found, err = access.Registries.Describe(ctx, ref, access.Credentials, nil, nil)
+	}
 	return found, false, err
 }
 

@@ -113,7 +113,7 @@ func (s *Standby) fetchNext(ctx context.Context) time.Time {
 }
 
 // fetch gets an image from the node that runs it. If that node cannot supply it, the image comes from
-// the registry, with this node's own credentials.
+// the registry, with the namespace's login or this node's own credentials.
 func (s *Standby) fetch(ctx context.Context, one api.StandbyImage) (err error) {
 	if status, _ := s.status(ctx, s.node.self, one.ServiceImage); !status.Allowed {
 		return errNotAssigned
@@ -148,7 +148,7 @@ func (s *Standby) fetch(ctx context.Context, one api.StandbyImage) (err error) {
 }
 
 func (s *Standby) fetchFromRegistry(ctx context.Context, key api.ServiceImage, ref reference.Named, like *image.Shared) error {
-	access, err := s.runtime.RegistryAccess(ctx, ref.String())
+	access, err := s.standbyAccess(ctx, key, ref)
 	if err != nil {
 		return err
 	}

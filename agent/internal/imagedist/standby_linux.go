@@ -41,7 +41,7 @@ type TaskSource interface {
 
 // Standby keeps the registry images of services: those that run on this node, and those that the
 // leader assigns to it. It sends an image only to the nodes that the servers allow for its job, and
-// registry credentials never leave a node.
+// never with registry credentials.
 type Standby struct {
 	node      *Distributor
 	ledger    *imageLedger

@@ -5,7 +5,6 @@ package imagedist
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -46,11 +45,7 @@ func (d *Distributor) checkForUpdate(ctx context.Context, asked api.ImageCheckRe
 	if err != nil {
 		return status, err
 	}
-	runtime := d.resolver.Load()
-	if runtime == nil {
-		return status, errors.New("this node runs no containers")
-	}
-	access, err := (*runtime).RegistryAccess(ctx, asked.Image)
+	access, err := d.registryAccess(ctx, asked.Image, imageCredentials(asked.Credentials))
 	if err != nil {
 		return status, err
 	}

@@ -39,7 +39,8 @@ type Request struct {
 	ExtraHosts    []string // lines for /etc/hosts
 	ShmSize       int64    // in bytes; 0 means the default
 	Secrets       map[string][]byte
-	// Credentials are the user's, by registry domain. For other registries the node uses its own.
+	// Credentials are the user's, by registry domain. For other registries the node uses the
+	// namespace's login, or its own.
 	Credentials map[string]*image.Credentials
 }
 

@@ -37,7 +37,7 @@ func (e *Engine) Build(ctx context.Context, builder Builder, service string) err
 // pinBuilds makes a record use the images that a Builder has returned.
 func (e *Engine) pinBuilds(ctx context.Context, record *project.Record, node cluster.ID, built map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(built)) {
-		image, err := e.resolveImage(ctx, node, built[name])
+		image, err := e.resolveImage(ctx, node, built[name], nil)
 		if err != nil {
 			return fmt.Errorf("look up the built image %s: %w", built[name], err)
 		}

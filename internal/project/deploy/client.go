@@ -56,7 +56,7 @@ type Reader interface {
 	BackupSettings(ctx context.Context, q api.Query) (api.BackupSettings, error)
 	Volume(ctx context.Context, id cluster.ID, q api.Query) (*api.VolumeView, api.Meta, error)
 	ImageList(ctx context.Context, q api.Query) ([]api.ImageListStub, api.Meta, error)
-	ResolveImage(ctx context.Context, node cluster.ID, namespace, name string) (*api.ResolvedImage, error)
+	ResolveImageWith(ctx context.Context, node cluster.ID, namespace, name string, auth *api.RegistryCredentials) (*api.ResolvedImage, error)
 }
 
 // Writer has the requests that change a project. Each needs a method in fencedClient.

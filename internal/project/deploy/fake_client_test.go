@@ -508,7 +508,7 @@ func (c *fakeClient) ImageList(ctx context.Context, q api.Query) ([]api.ImageLis
 	})
 }
 
-func (c *fakeClient) ResolveImage(ctx context.Context, _ cluster.ID, _, name string) (*api.ResolvedImage, error) {
+func (c *fakeClient) ResolveImageWith(ctx context.Context, _ cluster.ID, _, name string, _ *api.RegistryCredentials) (*api.ResolvedImage, error) {
 	return withoutMeta(read(ctx, c, api.Query{}, func() (*api.ResolvedImage, error) {
 		if c.images[cluster.QualifyImageName(name)] {
 			return &api.ResolvedImage{Pushed: true, Digest: name}, nil

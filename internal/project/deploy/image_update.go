@@ -115,9 +115,13 @@ func (e *Engine) pinDigests(ctx context.Context, plan *ImageUpdate, jobs map[str
 	for _, name := range slices.Sorted(maps.Keys(digests)) {
 		if reason := e.reasonToKeepPin(name, jobs); reason != "" {
 			plan.Warnings = append(plan.Warnings, fmt.Sprintf("image %s is not updated, because %s", name, reason))
-		} else {
-			sources = append(sources, project.ImageSource{Name: name + "@" + digests[name]})
+			continue
 		}
+		auth, err := e.deployedAuth(ctx, e.record.Images[name].Reference, jobs)
+		if err != nil {
+			return nil, err
+		}
+		sources = append(sources, project.ImageSource{Name: name + "@" + digests[name], Auth: auth})
 	}
 	if len(sources) == 0 {
 		return nil, nil
@@ -135,6 +139,27 @@ func (e *Engine) pinDigests(ctx context.Context, plan *ImageUpdate, jobs map[str
 		plan.record.Images[name], references[name] = l.image, l.image.Reference
 	}
 	return references, nil
+}
+
+// deployedAuth returns the credentials of a task that runs the image, or nil if none has its own.
+func (e *Engine) deployedAuth(ctx context.Context, reference string, jobs map[string]*cluster.Job) (*project.RegistryAuth, error) {
+	for _, id := range slices.Sorted(maps.Keys(jobs)) {
+		for _, t := range project.Tasks(jobs[id]) {
+			if t.Config["auth"] == nil || t.Config["image"] != reference {
+				continue
+			}
+			var items map[string]string
+			if v, _, err := e.client.Variable(ctx, project.VariablePath(id), e.query()); err == nil {
+				items = v.Items
+			} else if !isNotFound(err) {
+				return nil, err
+			}
+			if auth := project.TaskAuth(id, t, items); auth != nil {
+				return auth, nil
+			}
+		}
+	}
+	return nil, nil
 }
 
 // planImageStep adds a job to the plan. replaced has its new references, by the old ones.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/text/registryhost"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -42,8 +43,8 @@ func (e *Engine) ImageNode(ctx context.Context, preferred cluster.ID) (cluster.I
 }
 
 // resolveImage returns the image that the name stands for now.
-func (e *Engine) resolveImage(ctx context.Context, node cluster.ID, name string) (project.Image, error) {
-	found, err := e.client.ResolveImage(ctx, node, e.config.Namespace, name)
+func (e *Engine) resolveImage(ctx context.Context, node cluster.ID, name string, auth *project.RegistryAuth) (project.Image, error) {
+	found, err := e.client.ResolveImageWith(ctx, node, e.config.Namespace, name, (*api.RegistryCredentials)(auth))
 	if err != nil {
 		return project.Image{}, err
 	}
@@ -82,7 +83,7 @@ func (e *Engine) lookUpImages(ctx context.Context, node cluster.ID, sources []pr
 	group.SetLimit(maxImageLookups)
 	for i, source := range sources {
 		group.Go(func() error {
-			image, err := e.resolveImage(ctx, node, source.Name)
+			image, err := e.resolveImage(ctx, node, source.Name, source.Auth)
 			lookups[i] = imageLookup{source, image, err}
 			return nil
 		})
@@ -96,6 +97,11 @@ func (p *planner) planImages(ctx context.Context) (err error) {
 	p.forgetRemovedImages(ctx)
 	var unresolved []project.ImageSource
 	for _, source := range p.usedImages() {
+		if stays, err := p.staysUnpinned(ctx, source); err != nil {
+			return err
+		} else if stays {
+			continue
+		}
 		if source.NeedsBuild(p.plan.Record, p.request) {
 			p.plan.Builds = append(p.plan.Builds, source)
 		} else if source.NeedsLookup(p.plan.Record, p.request) {
@@ -113,7 +119,7 @@ func (p *planner) planImages(ctx context.Context) (err error) {
 		switch _, known := p.plan.Record.Images[l.Name]; {
 		case l.err == nil:
 			p.plan.Record.Images[l.Name] = l.image
-		case !l.CanBuild && !known && p.request.Unattended && !isNotFound(l.err):
+		case !l.CanBuild && !known && l.Auth == nil && p.request.Unattended && !isNotFound(l.err):
 			return l.failure()
 		case !l.CanBuild:
 			problems = append(problems, l.problem(known))
@@ -122,6 +128,16 @@ func (p *planner) planImages(ctx context.Context) (err error) {
 		}
 	}
 	return p.report(problems...)
+}
+
+// staysUnpinned reports whether a job runs an image with its own credentials by its tag, as releases up to
+// 0.4.0 deployed it. A pin would restart the job, so it waits for a request to pull.
+func (p *planner) staysUnpinned(ctx context.Context, source project.ImageSource) (bool, error) {
+	if _, known := p.plan.Record.Images[source.Name]; known || source.Auth == nil || p.request.Pull {
+		return false, nil
+	}
+	job, err := p.deployedJob(ctx, source.Service)
+	return job != nil && slices.ContainsFunc(project.JobImages(job), func(i project.Image) bool { return i.Reference == source.Name }), err
 }
 
 // forgetRemovedImages completes a Down that was interrupted between removing an image and recording
@@ -158,13 +174,14 @@ func (p *planner) usedImages() (all []project.ImageSource) {
 	return all
 }
 
-// problem describes a failed lookup. pinned means that the record has an earlier result.
+// problem describes a failed lookup. pinned means that the record has an earlier result. A task's own
+// credentials may work although the lookup fails, because older nodes do not use them for it.
 func (l imageLookup) problem(pinned bool) project.Problem {
-	p := project.Problem{Code: project.ProblemImage, Service: l.Service, Fatal: isNotFound(l.err)}
+	p := project.Problem{Code: project.ProblemImage, Service: l.Service, Fatal: isNotFound(l.err) && l.Auth == nil}
 	switch {
 	case p.Fatal:
 		p.Text = fmt.Sprintf("%v. If the image exists only on this host, run `cluster image push %s`; "+
-			"if it is private, log the nodes in to its registry", l.err, cluster.ShellWord(l.Name))
+			"if it is private, run `cluster registry login %s`", l.err, cluster.ShellWord(l.Name), registryhost.OfImage(l.Name))
 	case pinned:
 		p.Text = fmt.Sprintf("cannot look for a newer image, so the service keeps its current one: %v", l.err)
 	default:

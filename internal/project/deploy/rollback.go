@@ -462,7 +462,7 @@ func (p *rollbackPlanner) restorePins(ctx context.Context) error {
 	defer cancel()
 	node, _ := p.ImageNode(ctx, cluster.ID{}) // without one, the lookups fail
 	for name, image := range restored {
-		pin, err := p.resolveImage(ctx, node, image.Reference)
+		pin, err := p.resolveImage(ctx, node, image.Reference, nil)
 		if err != nil { // the volumes, ports and variables of an image rarely change
 			pin = record.Images[name]
 		}

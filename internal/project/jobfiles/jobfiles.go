@@ -200,10 +200,14 @@ func (p *Project) translate(f *jobFile, b *project.Bundle) *project.Job {
 // pinImage leaves an image alone if only its task can look it up.
 func pinImage(t *cluster.Task, j *project.Job, record project.Record) {
 	name := project.TaskImage(t).Reference
-	if name == "" || strings.Contains(name, "${") || t.Config["auth"] != nil || t.Config["load"] != nil {
+	if name == "" || strings.Contains(name, "${") || t.Config["load"] != nil {
 		return
 	}
-	j.Images = append(j.Images, project.ImageSource{Name: name, Service: j.ID, CanPull: true})
+	auth := project.TaskAuth(j.ID, t, nil)
+	if t.Config["auth"] != nil && (auth == nil || t.Config["force_pull"] == true) {
+		return
+	}
+	j.Images = append(j.Images, project.ImageSource{Name: name, Service: j.ID, CanPull: true, Auth: auth})
 	if pin, pinned := record.Images[name]; pinned {
 		if t.Config = with(t.Config, "image", any(pin.Reference)); pin.Content != "" {
 			t.Meta = with(t.Meta, project.MetaImage, pin.Content)

@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/text/hclblock"
+	"github.com/cluster/cluster/internal/text/registryhost"
 )
 
 // taskBuilder translates one container.
@@ -85,26 +86,29 @@ func (t *taskBuilder) hosts() {
 	t.config.Set("extra_hosts", hosts)
 }
 
-// image pins the image to a digest, unless it needs a pull secret, which only the task has.
+// image pins the image to a digest. With a pull secret that can fail, and the task then follows its policy.
 func (t *taskBuilder) image() {
 	name := strings.TrimSpace(t.container.get("image").required())
 	policy := t.container.get("imagePullPolicy").oneOf(defaultPullPolicy(name), "Always", "IfNotPresent", "Never")
-	if credentials, found := t.pullCredentials(registryOf(name)); found {
-		t.config.Put("image", name).Set("force_pull", policy == "Always")
-		if o := t.workload.object; policy == "Always" && !o.RunsOnce() && o.Kind != CronJob {
-			t.container.get("image").warn("with a pull secret, each start needs the registry, even in a failover: set imagePullPolicy: IfNotPresent")
+	resolved := t.record.Images[name]
+	t.config.Put("image", cmp.Or(resolved.Reference, name))
+	var auth *project.RegistryAuth
+	if credentials, found := t.pullCredentials(registryhost.OfImage(name)); found {
+		auth = &project.RegistryAuth{Username: credentials.Username, Password: credentials.Password}
+		forced := policy == "Always" && resolved.Reference == ""
+		t.config.Set("force_pull", forced)
+		if o := t.workload.object; forced && !o.RunsOnce() && o.Kind != CronJob {
+			t.container.get("image").warn("the image is not pinned, so each start needs the registry, even in a failover: set imagePullPolicy: IfNotPresent")
 		}
 		t.config.Block("auth").Put("username", t.expression(t.secret("pull_"+t.taskName+".username", credentials.Username))).
 			Put("password", t.expression(t.secret("pull_"+t.taskName+".password", credentials.Password)))
-		return
 	}
-	resolved := t.record.Images[name]
-	t.config.Put("image", cmp.Or(resolved.Reference, name))
 	if resolved.Content != "" {
 		t.task.Put("meta", map[string]string{project.MetaKubeImage: resolved.Content})
 	}
 	if policy != "Never" {
-		t.job.Images = append(t.job.Images, project.ImageSource{Name: name, Service: t.job.ID, CanPull: true, AlwaysPull: policy == "Always" && t.object.Applied})
+		t.job.Images = append(t.job.Images, project.ImageSource{Name: name, Service: t.job.ID, CanPull: true, Auth: auth,
+			AlwaysPull: policy == "Always" && t.object.Applied})
 	}
 }
 
@@ -115,23 +119,6 @@ func defaultPullPolicy(image string) string {
 		return "Always"
 	}
 	return "IfNotPresent"
-}
-
-// registryOf returns the registry in an image's name.
-func registryOf(image string) string {
-	if host, _, found := strings.Cut(image, "/"); found && (strings.ContainsAny(host, ".:") || host == "localhost") {
-		return canonicalRegistry(host)
-	}
-	return "docker.io"
-}
-
-// canonicalRegistry returns the host of a registry's URL or name.
-func canonicalRegistry(server string) string {
-	host, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(server, "https://"), "http://"), "/")
-	if host == "index.docker.io" || host == "registry-1.docker.io" {
-		return "docker.io"
-	}
-	return host
 }
 
 // registryLogin is an entry in Docker's configuration file.
@@ -157,7 +144,7 @@ func (t *taskBuilder) pullCredentials(registry string) (_ registryLogin, found b
 			f.warn("%s has no valid key .dockerconfigjson, so images are pulled without it", ref)
 		}
 		for _, server := range slices.Sorted(maps.Keys(config.Auths)) {
-			if login := config.Auths[server]; canonicalRegistry(server) == registry && !found {
+			if login := config.Auths[server]; registryhost.Of(server) == registry && !found {
 				if pair, err := base64.StdEncoding.DecodeString(login.Auth); err == nil && len(pair) > 0 {
 					login.Username, login.Password, _ = strings.Cut(string(pair), ":")
 				}

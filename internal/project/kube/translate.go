@@ -223,7 +223,7 @@ func (s *Source) Explain(p project.Problem) project.Problem {
 	}
 	p.Text = strings.Replace(p.Text, "mount large files with :ro instead", "put large files into a ConfigMap or an image", 1)
 	if p.Code == project.ProblemImage {
-		p.Text = strings.Replace(p.Text, "log the nodes in to its registry", "add imagePullSecrets", 1)
+		p.Text = strings.Replace(p.Text, "if it is private, run", "if it is private, add imagePullSecrets or run", 1)
 	} else if p.Path != "" && p.Path != group {
 		p.Text += fmt.Sprintf(" (in the job's %s)", p.Path.Last())
 	}

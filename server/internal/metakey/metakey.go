@@ -39,10 +39,11 @@ const (
 
 // Secrets. In a list of keys, the first is active, and the others stay while they are in use.
 const (
-	VariablePrefix    = "vars/"                 // + namespace/path: vars.Record
-	DataKeys          = "data-keys"             // []vars.DataKey
-	SigningKeys       = "token-keys"            // the list of workload identity keys
-	CertificatePrefix = "ingress/certificates/" // + key: a line of JSON, then the encrypted secret
+	VariablePrefix      = "vars/"                 // + namespace/path: vars.Record
+	DataKeys            = "data-keys"             // []vars.DataKey
+	SigningKeys         = "token-keys"            // the list of workload identity keys
+	RegistryLoginPrefix = "registry-logins/"      // + namespace/host: see package registries
+	CertificatePrefix   = "ingress/certificates/" // + key: a line of JSON, then the encrypted secret
 )
 
 // Configuration.
@@ -120,10 +121,11 @@ var keptOnRestore = map[string]bool{
 	ACLBindingRulePrefix: false,
 	AuditPrefix:          true,
 
-	VariablePrefix:    false,
-	DataKeys:          false,
-	SigningKeys:       true,
-	CertificatePrefix: false, // expired ones are ordered again
+	VariablePrefix:      false,
+	DataKeys:            false,
+	SigningKeys:         true,
+	RegistryLoginPrefix: false,
+	CertificatePrefix:   false, // expired ones are ordered again
 
 	Autopilot:       false,
 	Autoscaling:     false,

@@ -126,7 +126,7 @@ func (c *controller) checkImages(ctx context.Context, d dueCheck) checkResult {
 		if image.Digest == "" && !imageupdate.IsVersion(image.tag) {
 			continue // there is nothing to compare
 		}
-		found[image] = c.checkImage(ctx, imageRequest(p.Namespace, image, inNamespace), image.Digest, maxAge)
+		found[image] = c.checkImage(ctx, c.withCredentials(imageRequest(p.Namespace, image, inNamespace), sn, jobs[p.Key]), image.Digest, maxAge)
 		if found[image].Error != "" {
 			result.succeeded, result.interval = false, min(result.interval, failingImageInterval)
 		}
@@ -157,6 +157,7 @@ func (c *controller) checkImage(ctx context.Context, r api.ImageCheckRequest, di
 	}
 	nodes, err := imageNodes(c.Store.Snapshot(), r.Namespace)
 	if err == nil {
+		nodes = preferLoginNodes(nodes, &r)
 		err = c.callNode(ctx, nodes, r.Image, api.NodeImageCheck, r, &result)
 	}
 	switch {

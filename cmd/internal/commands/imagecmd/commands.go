@@ -1,4 +1,4 @@
-// Package imagecmd implements `cluster image`.
+// Package imagecmd implements `cluster image` and `cluster registry`.
 package imagecmd
 
 import "github.com/cluster/cluster/cmd/internal/cli"

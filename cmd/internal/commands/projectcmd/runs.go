@@ -29,7 +29,7 @@ func runFlags(more ...cli.Flag) []cli.Flag {
 	return append(more,
 		&cli.BoolFlag{Name: "reseed", Usage: "copy changed files into their volumes again, and replace the Secrets of rendered charts"},
 		&cli.BoolFlag{Name: "build", Usage: "build images even if their inputs are unchanged"},
-		&cli.BoolFlag{Name: "pull", Usage: "use the newest image of each tag"},
+		&cli.BoolFlag{Name: "pull", Usage: "use the newest image of each tag; with -build, also of each base image"},
 		cli.JSONFlag(), cli.TemplateFlag())
 }
 

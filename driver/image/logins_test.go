@@ -1,0 +1,91 @@
+package image
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/driver"
+)
+
+func TestImagePulledWithLoginNeedsVerifiedAccess(t *testing.T) {
+	ctx, ref := t.Context(), mustParse(t, "registry.example/app:1")
+	stored := map[string]*Credentials{"owner": {Username: "ci"}, "stranger": {Username: "other"}}
+	var outage error
+	logins := &Logins{Dir: t.TempDir(), Lookup: func(_ context.Context, namespace, _ string) (*Credentials, error) {
+		if outage != nil {
+			return nil, outage
+		}
+		return stored[namespace], nil
+	}}
+	denied, own := driver.Invalidf("denied"), &Credentials{Username: "ci", Password: "pw"}
+	pull := func(namespace string, own *Credentials, wantVerify bool, result error) error {
+		t.Helper()
+		return logins.Pull(ctx, namespace, ref, own, func(login *Credentials, verify bool) error {
+			if verify != wantVerify || (login != nil) != (own == nil && outage == nil && stored[namespace] != nil) {
+				t.Errorf("pull for %s: login %v, verify %v", namespace, login, verify)
+			}
+			return result
+		})
+	}
+	check := func(step, namespace string, own *Credentials, want bool) {
+		t.Helper()
+		if got := logins.AllowsCached(ctx, namespace, ref, own); got != want {
+			t.Errorf("%s: %s may use the cached image: %v, want %v", step, namespace, got, want)
+		}
+	}
+	pull("stranger", nil, false, denied)
+	check("after a failed pull", "guest", nil, true)
+
+	pull("owner", nil, false, nil)
+	pull("stranger", nil, true, denied)
+	pull("guest", nil, true, denied)
+	logins = &Logins{Dir: logins.Dir, Lookup: logins.Lookup}
+	check("after a restart", "owner", nil, true)
+	check("with another login", "stranger", nil, false)
+	check("without a login", "guest", nil, false)
+	check("with unverified credentials", "guest", own, false)
+
+	pull("guest", own, true, nil)
+	check("with verified credentials", "guest", own, true)
+	check("with another password", "guest", &Credentials{Username: "ci", Password: "guess"}, false)
+	check("another job of that namespace", "guest", nil, false)
+
+	outage = errors.New("no leader")
+	check("without servers", "owner", nil, true)
+	check("without servers", "guest", nil, false)
+	if err := pull("owner", nil, true, denied); err == nil || errors.Is(err, driver.ErrInvalid) {
+		t.Errorf("a denial without servers is %v, want a retryable error", err)
+	}
+
+	outage, stored["owner"] = nil, nil
+	check("after a logout", "owner", nil, false)
+	pull("guest", nil, true, nil)
+	check("of a public repository", "owner", nil, true)
+	pull("stranger", nil, true, nil)
+	check("after another pull with a login", "guest", nil, false)
+}
+
+func TestLogInUsesTheTokenService(t *testing.T) {
+	registry := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, password, _ := r.BasicAuth()
+		switch {
+		case r.URL.Path == "/token" && password == "pw" && !r.URL.Query().Has("scope"):
+			fmt.Fprint(w, `{"token":"granted"}`)
+		case r.Header.Get("Authorization") != "Bearer granted":
+			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+r.Host+`/token"`)
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	defer registry.Close()
+	for password, wantRefused := range map[string]bool{"pw": false, "guess": true} {
+		access := Access{Credentials: &Credentials{Username: "ci", Password: password}}
+		if refused, err := access.LogIn(t.Context(), strings.TrimPrefix(registry.URL, "http://")); refused != wantRefused || (err != nil) != wantRefused {
+			t.Errorf("password %q: refused %v, %v", password, refused, err)
+		}
+	}
+}
