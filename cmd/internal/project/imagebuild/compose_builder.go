@@ -32,6 +32,7 @@ type ComposeBuilder struct {
 	Client    *api.Client
 	Choice    string                // "cluster", "local", or "" for the first of those that is possible
 	Job       api.ImageBuildRequest // the limits and the node pool
+	Pull      bool                  // builds on nodes look for newer base images, whatever the files say
 	NewRunner func() *Runner
 	// Push pushes the image archive that write produces.
 	Push   func(ctx context.Context, name string, write func(io.Writer) error) error
@@ -128,6 +129,7 @@ func (b *ComposeBuilder) buildOnNode(ctx context.Context, s types.ServiceConfig,
 	if err != nil {
 		return "", err
 	}
+	spec.Pull = spec.Pull || b.Pull
 	used := UsedServices(b.Project.Project, s)
 	for _, context := range slices.Sorted(maps.Keys(used)) {
 		other := used[context]

@@ -67,7 +67,7 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 	}
 	uploader := projectcli.Uploader{Context: r.command, Client: r.client, Namespace: r.spec.Namespace}
 	builder := uploader.NewBuilder(loaded, warn)
-	builder.Choice = "cluster"
+	builder.Choice, builder.Pull = "cluster", r.spec.Pull
 	return &services{run: r, builder: builder, missing: missing,
 		in: deploy.Input{Source: source, Files: local, Uploader: uploader, Builder: builder, CheckTasks: projectcli.TaskChecker(r.command)}}, nil
 }
