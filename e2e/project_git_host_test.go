@@ -18,6 +18,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/cgi"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -160,6 +161,14 @@ func (h *gitHost) serveSSH(t *testing.T) {
 // pushImage pushes an image with BusyBox and the file /version as base:TAG, and returns its digest.
 func (h *gitHost) pushImage(t *testing.T, tag, version string) string {
 	t.Helper()
+	return h.pushImageTo(t, "http://"+h.at("5000")+"/v2/base/", tag, version)
+}
+
+// pushImageTo is pushImage for the URL of any repository, which can have credentials.
+func (h *gitHost) pushImageTo(t *testing.T, repository, tag, version string) string {
+	t.Helper()
+	base, err := url.Parse(repository)
+	mustSucceed(t, err)
 	path, err := exec.LookPath("busybox")
 	mustSucceed(t, err)
 	busybox, err := os.ReadFile(path)
@@ -187,16 +196,17 @@ func (h *gitHost) pushImage(t *testing.T, tag, version string) string {
 		}
 		return response.Header
 	}
-	repository := "http://" + h.at("5000") + "/v2/base/"
 	digestOf := func(content []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(content)) }
 	upload := func(mediaType string, content []byte) (descriptor string) {
-		location := send(http.MethodPost, repository+"blobs/uploads/", "", nil).Get("Location")
-		send(http.MethodPut, location+"&digest="+digestOf(content), "application/octet-stream", content)
+		location, err := base.Parse(send(http.MethodPost, repository+"blobs/uploads/", "", nil).Get("Location"))
+		mustSucceed(t, err)
+		location.RawQuery += "&digest=" + digestOf(content)
+		send(http.MethodPut, location.String(), "application/octet-stream", content)
 		return fmt.Sprintf(`{"mediaType": "application/vnd.oci.image.%s", "digest": %q, "size": %d}`, mediaType, digestOf(content), len(content))
 	}
 	config := fmt.Appendf(nil, `{"os": "linux", "architecture": %q, "config": {"Env": ["PATH=/bin"], "StopSignal": "SIGKILL"}, "rootfs": {"type": "layers", "diff_ids": [%q]}}`,
 		runtime.GOARCH, digestOf(layer.Bytes()))
-	manifest := fmt.Appendf(nil, `{"schemaVersion": 2, "config": %s, "layers": [%s]}`, upload("config.v1+json", config), upload("layer.v1.tar", layer.Bytes()))
+	manifest := fmt.Appendf(nil, `{"schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json", "config": %s, "layers": [%s]}`, upload("config.v1+json", config), upload("layer.v1.tar", layer.Bytes()))
 	send(http.MethodPut, repository+"manifests/"+tag, "application/vnd.oci.image.manifest.v1+json", manifest)
 	return digestOf(manifest)
 }

@@ -86,7 +86,7 @@ func startGitCluster(t *testing.T, roles map[string]fleet.Role) *gitCluster {
 	for name := range roles {
 		n, err := f.Node(name)
 		mustSucceed(t, err)
-		config := fmt.Sprintf("plugin \"docker\" {\n config {\n engine = \"built-in\"\n insecure_registries = [%q]\n }\n}\n", c.host.at("5000"))
+		config := fmt.Sprintf("plugin \"docker\" {\n config {\n engine = \"built-in\"\n insecure_registries = [%q, %q]\n }\n}\n", c.host.at("5000"), c.host.at(giteaPort))
 		if name == "a" {
 			config += "ingress { }\naddresses { http = \"0.0.0.0\" }\n"
 		}
