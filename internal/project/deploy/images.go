@@ -116,6 +116,15 @@ func (p *planner) planImages(ctx context.Context) (err error) {
 	}
 	var problems []project.Problem
 	for _, l := range p.lookUpImages(ctx, p.plan.ImageNode, unresolved) {
+		if l.err != nil && l.Auth != nil && p.request.Unattended {
+			features, err := p.jobFeatures(ctx)
+			if err != nil {
+				return err
+			}
+			if features.Level >= level3 { // the node has used the credentials, so the failure counts
+				l.Auth = nil
+			}
+		}
 		switch _, known := p.plan.Record.Images[l.Name]; {
 		case l.err == nil:
 			p.plan.Record.Images[l.Name] = l.image

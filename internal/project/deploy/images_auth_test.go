@@ -34,6 +34,12 @@ func TestRunningImageWithOwnCredentialsIsPinnedOnlyByPull(t *testing.T) {
 			f.must(r.Apply(r.ctx, r.in, plan, ApplyOptions{}))
 			return plan.Record.Images["private"].Reference
 		}
+		r := f.newSync(time.Unix(1e9, 0))
+		r.in.Source = sourceWithAuth{r.in.Source}
+		if _, err := r.plan(unattended); err == nil {
+			t.Error("a sync would deploy an image that the registry lacks")
+		}
+		f.nodeLevel = 2
 		sync(unattended) // the lookup fails, as on an older node
 		f.registry["private"] = newDigest
 		if got := sync(unattended); got != "" {
