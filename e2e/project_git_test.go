@@ -469,13 +469,13 @@ func (c *gitCluster) testSSH(t *testing.T) {
 }
 
 func (c *gitCluster) testStoredFiles(t *testing.T) {
-	p, commit := c.addProject(t, "notes", api.ProjectSettings{}, map[string]string{
+	p, commit := c.addProject(t, "wiki", api.ProjectSettings{}, map[string]string{
 		"deploy/compose.yaml": sleeperService + "    env_file: app.env\n    secrets: [key]\nsecrets: {key: {file: ../key}}\n"})
 	defer c.cli(t, "project", "remove", "-yes", p.name)
-	if run := p.expectRun(t, commit, api.RunRejected); !strings.Contains(run.Message, "projects/notes ./app.env=@./app.env ../key=@../key") {
+	if run := p.expectRun(t, commit, api.RunRejected); !strings.Contains(run.Message, "projects/wiki ./app.env=@./app.env ../key=@../key") {
 		t.Errorf("the rejection lacks the command: %s", run.Message)
 	}
-	c.cli(t, "var", "put", "projects/notes", "./app.env=A=first", "../key=second")
+	c.cli(t, "var", "put", "projects/wiki", "./app.env=A=first", "../key=second")
 	p.await(t, "a sync with the stored files", func(project *api.Project) bool { return project.Runs[0].State == api.RunSucceeded })
 	if got := c.cli(t, "compose", "-p", p.name, "exec", "-T", "app", "sh", "-c", "echo $A $(cat /run/secrets/key)"); strings.TrimSpace(got) != "first second" {
 		t.Errorf("the service has %q, want the content of both files", got)
