@@ -38,7 +38,11 @@ func mountCrashable(t *testing.T) (disk string, reboot func()) {
 	const mount = `mount -o loop,commit=600 "$0" "$1"`
 	shell(`truncate -s 400M "$0"; mkfs.ext4 -q "$0"; ` + mount)
 	t.Cleanup(func() { _ = unix.Unmount(disk, unix.MNT_DETACH) })
-	return disk, func() { shell(`umount "$1"; ` + mount) }
+	// Another process's mount namespace can keep the file system alive after umount. It would then be neither
+	// flushed nor read again, so reboot flushes it, which fails after cutPower, and mounts a copy of the image.
+	return disk, func() {
+		shell(`sync -f "$1" || :; umount "$1"; cp --sparse=always "$0" "$0.new"; mv "$0.new" "$0"; ` + mount)
+	}
 }
 
 func TestBackupHasWriteWhoseCtimeWasLostInPowerCut(t *testing.T) {
