@@ -1,6 +1,7 @@
 package server
 
 import (
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -11,9 +12,9 @@ import (
 )
 
 // promotionRaceSink makes one server respond early and another late. Once the early server is
-// added, the leader is paused after it dispatches the next entry and before it updates the voters,
-// until the early server has responded. The late server's responses count only after that. Raft
-// emits metrics at all these points, which is the only hook available.
+// added, the leader is paused after it dispatches the next configuration entry and before it updates
+// the voters, until the early server has responded. The late server's responses count only after that.
+// Raft emits metrics at all these points, which is the only hook available.
 type promotionRaceSink struct {
 	metrics.BlackholeSink
 	early, late string
@@ -29,7 +30,8 @@ func (s *promotionRaceSink) SetGaugeWithLabels(key []string, _ float32, _ []metr
 	defer s.mu.Unlock()
 	switch strings.Join(key, " ") {
 	case "raft leader dispatchNumLogs":
-		if s.added && s.held == nil {
+		// Only a configuration entry ends the hold. Any other entry needs the late server to commit.
+		if s.added && s.held == nil && strings.Contains(string(debug.Stack()), "appendConfigurationEntry") {
 			s.held = make(chan struct{})
 		}
 	case "raft peers":
@@ -95,4 +97,9 @@ func TestPromotionCommitsWithoutFurtherWrites(t *testing.T) {
 		voters := a.Progress().Voters
 		return slices.Contains(voters, d.id) && !slices.Contains(voters, c.id)
 	})
+	sink.mu.Lock()
+	defer sink.mu.Unlock()
+	if sink.held == nil {
+		t.Error("the leader was never paused")
+	}
 }
