@@ -111,7 +111,6 @@ func TestOnlyOneLaunchWaitsForANode(t *testing.T) {
 	})
 }
 
-// While one launch is unfinished, no other starts, and the skipped launches are counted.
 func TestLaunchStopsThePreviousOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -134,6 +133,7 @@ func TestLaunchStopsThePreviousOne(t *testing.T) {
 	})
 }
 
+// While one launch is unfinished, no other starts, and the skipped launches are counted.
 func TestLaunchesDoNotOverlap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
