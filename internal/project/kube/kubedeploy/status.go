@@ -70,7 +70,8 @@ func ReadWorkloads(ctx context.Context, client *api.Client, namespace string) (a
 func podsOf(ref kube.Ref, job *cluster.Job, allocs []api.AllocListStub) (pods []Pod) {
 	g := &job.TaskGroups[0]
 	for _, a := range rollout.Latest(job, allocs) {
-		if job.IsBatch() || !a.ClientStatus.Terminal() || a.DesiredStatus == cluster.DesiredRun {
+		awaitsReplacement := a.ClientStatus == cluster.ClientLost && !job.Stop && !job.IsSystem()
+		if job.IsBatch() || !a.ClientStatus.Terminal() || a.DesiredStatus == cluster.DesiredRun || awaitsReplacement {
 			pods = append(pods, Pod{deploy.NewPod(g, a), kube.PodName(ref, rollout.Number(a)-1, a.ID), ref, a, g})
 		}
 	}
