@@ -120,8 +120,11 @@ func migrateStrategy(g *cluster.TaskGroup) *cluster.MigrateStrategy {
 	return cluster.DefaultGroup(&cluster.Job{Type: cluster.JobTypeService}).Migrate
 }
 
-// healthy reports whether the allocation is running and marked healthy.
+// healthy reports whether the allocation is running and marked healthy. A pod must also be ready now.
 func healthy(a *cluster.Allocation) bool {
+	if g := a.Group(); g != nil && g.Pod && !a.TasksReady() {
+		return false
+	}
 	return a.ClientStatus == cluster.ClientRunning && a.Health == cluster.HealthHealthy
 }
 
