@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// loaderTimeout is how long a dump waits for its task to run and be healthy.
+	// loaderTimeout is how long a load waits for a backup to finish, and for its task to run and be healthy.
 	loaderTimeout = 10 * time.Minute
 	// dumpStallTimeout ends a dump command that writes nothing, because it delays all backups of the node.
 	dumpStallTimeout = 30 * time.Minute
@@ -94,7 +94,7 @@ func (m *Manager) restoreDump(ctx context.Context, v cluster.Volume, replace boo
 		return volume.Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: the backup is a dump, "+
 			"which is loaded into the running task: add -replace", v.Name)
 	}
-	if _, busy := m.dumps.LoadOrStore(v.ID, backupaction.Load); busy {
+	if !m.startLoad(ctx, v) {
 		return volume.Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: a dump is being made or loaded: wait until that is done", v.Name)
 	}
 	defer m.dumps.Delete(v.ID)
@@ -123,6 +123,22 @@ func (m *Manager) restoreDump(ctx context.Context, v cluster.Volume, replace boo
 	}
 	m.log.Info("dump loaded", "volume", v.Name)
 	return sum, nil
+}
+
+// startLoad marks the volume as loading a dump, and reports whether it could. It waits for a backup in
+// progress, because the schedule starts one as soon as the task of a new volume is healthy.
+func (m *Manager) startLoad(ctx context.Context, v cluster.Volume) bool {
+	ctx, cancel := context.WithTimeout(ctx, loaderTimeout)
+	defer cancel()
+	for {
+		action, busy := m.dumps.LoadOrStore(v.ID, backupaction.Load)
+		if !busy {
+			return true
+		}
+		if action == backupaction.Load || !timeutil.Sleep(ctx, restorePollInterval) {
+			return false
+		}
+	}
 }
 
 // isLoadingDump reports whether the volume may be empty, or have part of a dump.

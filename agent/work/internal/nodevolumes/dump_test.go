@@ -130,15 +130,30 @@ func TestDumpIsLoadedByTheRunningTask(t *testing.T) {
 	}
 }
 
-func TestNothingIsLoadedDuringADump(t *testing.T) {
-	h, m, v := newDumpHost(t, false)
-	stream, err := dumpOf(t.Context(), m, v)
-	must(t, err)
-	h.inDump = func() {
-		_, err = m.Restore(t.Context(), v, true, func() (io.Reader, error) { return bytes.NewReader(stream), nil })
-	}
-	_, dumpErr := dumpOf(t.Context(), m, v)
-	if must(t, dumpErr); err == nil || h.loaded != "" {
-		t.Errorf("the restore has returned %v, and loaded %q", err, h.loaded)
+// A new volume's first backup starts when its task is healthy, which is also when a user restores it.
+func TestRestoreWaitsForADump(t *testing.T) {
+	for dumpTakes, want := range map[time.Duration]string{time.Minute: "", 2 * loaderTimeout: "a dump is being made"} {
+		synctest.Test(t, func(t *testing.T) {
+			h, m, v := newDumpHost(t, false)
+			stream, err := dumpOf(t.Context(), m, v)
+			must(t, err)
+			restored := make(chan error, 1)
+			h.inDump = func() {
+				go func() {
+					_, err := m.Restore(t.Context(), v, true, func() (io.Reader, error) { return bytes.NewReader(stream), nil })
+					restored <- err
+				}()
+				<-time.After(dumpTakes)
+				if h.loaded != "" {
+					t.Errorf("%q was loaded during the dump", h.loaded)
+				}
+			}
+			_, err = dumpOf(t.Context(), m, v)
+			must(t, err)
+			err = <-restored
+			if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) || (h.loaded != "") != (err == nil) {
+				t.Errorf("after a dump of %v: loaded %q, error %v; want %q", dumpTakes, h.loaded, err, want)
+			}
+		})
 	}
 }
