@@ -149,7 +149,7 @@ func (c deviceChange) isEmpty() bool { return c.key.IsZero() && c.port == 0 && l
 // keeps the endpoint that the device learned, which matters behind NAT. A silent peer is reset to
 // its advertised endpoint.
 func diffDevice(have deviceState, key cluster.TunnelKey, port uint16, want []peer, now time.Time) (c deviceChange) {
-	if have.key != key {
+	if have.key.IsZero() || clamped(have.key) != clamped(key) {
 		c.key = key
 	}
 	if have.port != port {
@@ -182,6 +182,14 @@ func diffDevice(have deviceState, key cluster.TunnelKey, port uint16, want []pee
 	slices.SortFunc(gone, func(a, b peerChange) int { return slices.Compare(a.key[:], b.key[:]) })
 	c.peers = append(gone, c.peers...) // remove first: another peer may have their addresses now
 	return c
+}
+
+// clamped returns a private key as devices store and report it (RFC 7748, section 5). An unchanged key
+// must not be set again: during a handshake, that can deadlock userspace WireGuard.
+func clamped(key cluster.TunnelKey) cluster.TunnelKey {
+	key[0] &= 248
+	key[31] = key[31]&127 | 64
+	return key
 }
 
 func sortedPrefixes(all []netip.Prefix) []netip.Prefix {

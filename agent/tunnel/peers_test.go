@@ -96,6 +96,8 @@ func TestDiffDevice(t *testing.T) {
 	}{
 		{"new peer", deviceState{}, []peer{b}, deviceChange{key: key, port: 4649, peers: []peerChange{full}}},
 		{"nothing", is(b.endpoint, time.Minute), []peer{b}, deviceChange{}},
+		{"the device has clamped the key", deviceState{key: cluster.TunnelKey{0: 8, 31: 64}, port: 4649}, nil, deviceChange{}},
+		{"another key", deviceState{key: cluster.TunnelKey{0: 16, 31: 64}, port: 4649}, nil, deviceChange{key: key}},
 		{"peer roams to another endpoint", is(behind, time.Minute), []peer{b}, deviceChange{}},
 		{"peer roamed earlier", is(behind, time.Hour), []peer{b}, deviceChange{peers: []peerChange{{key: b.key, endpoint: b.endpoint}}}},
 		{"the clock jumps ahead", is(b.endpoint, 24*time.Hour), []peer{b}, deviceChange{}},
