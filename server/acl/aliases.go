@@ -45,9 +45,8 @@ var permissionAliases = []permissionAlias{
 	{name: "scale", kind: "job", capabilities: append([]api.Capability{api.ScaleJob}, viewCapabilities...), Means: "change the number of allocations"},
 	{name: "deploy", kind: "job", capabilities: deployCapabilities,
 		Means: "run, update and stop jobs, and all of the above except reading files and running commands in tasks"},
-	// It has no host_volume rule and cannot register a volume, because both reach a host's directories.
-	{name: manageProjects, kind: "namespace", capabilities: append([]api.Capability{api.ReadVolume, api.CreateVolume, api.WriteVolume, api.DeleteVolume}, deployCapabilities...),
-		Means: "deploy Compose files, manifests and repositories; read and change all secrets and volumes of the namespace"},
+	{name: manageProjects, kind: "namespace", capabilities: append([]api.Capability{api.ManageProjects}, deployCapabilities...),
+		Means: "deploy Compose files, manifests and repositories; read all secrets of the namespace, and change those that give no host access"},
 	{name: "drain nodes", kind: "node", level: "write", Means: "drain nodes and make them eligible again"},
 }
 
@@ -72,7 +71,6 @@ func Phrases() [][2]string {
 func Rules(words, namespace string) (rules string, all bool, err error) {
 	ofAll, levels := []string{}, map[string]string{}
 	ofJobs, jobs := map[string][]string{}, []string{}
-	hasVariables := false
 	for entry := range strings.SplitSeq(words, ",") {
 		entry = strings.Join(strings.Fields(entry), " ")
 		if entry == "" {
@@ -86,7 +84,7 @@ func Rules(words, namespace string) (rules string, all bool, err error) {
 		case err != nil:
 			return "", false, err
 		case p.kind == "namespace":
-			ofAll, hasVariables = append(ofAll, capabilityNames(p.capabilities)...), true
+			ofAll = append(ofAll, capabilityNames(p.capabilities)...)
 		case p.kind != "job":
 			if levels[p.kind] != "write" {
 				levels[p.kind] = p.level
@@ -109,9 +107,6 @@ func Rules(words, namespace string) (rules string, all bool, err error) {
 		if len(ofAll) > 0 {
 			fmt.Fprintf(&b, "  capabilities = %s\n", formatList(ofAll))
 		}
-		if hasVariables {
-			b.WriteString("  variables {\n    path \"*\" {\n      capabilities = [\"destroy\", \"list\", \"read\", \"write\"]\n    }\n  }\n")
-		}
 		for _, job := range jobs {
 			fmt.Fprintf(&b, "  job %q {\n    capabilities = %s\n  }\n", job, formatList(ofJobs[job]))
 		}
@@ -130,7 +125,7 @@ func PhraseFor(c api.Capability) string {
 	kind, level, _ := strings.Cut(string(c), ":")
 	best, fewest := everything, math.MaxInt
 	for _, p := range permissionAliases {
-		has := slices.Contains(p.capabilities, c) || p.kind == kind && p.level == level || p.kind == "namespace" && kind == "variables"
+		has := slices.Contains(p.capabilities, c) || p.kind == kind && p.level == level || p.name == manageProjects && (kind == "variables" || slices.Contains(projectVolumeCapabilities, c))
 		if has && len(p.capabilities) < fewest {
 			best, fewest = p.name, len(p.capabilities)
 		}

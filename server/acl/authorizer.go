@@ -3,6 +3,7 @@
 package acl
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -29,9 +30,10 @@ type Authorizer struct {
 	levels       map[string]string // by kind: node, agent, …
 	pools        []scope
 	volumes      []scope
-	operatedNode cluster.ID // the node that the caller operates
-	task         ownPaths   // if the caller is a task
-	since        uint64     // see Since
+	operatedNode cluster.ID  // the node that the caller operates
+	task         ownPaths    // if the caller is a task
+	since        uint64      // see Since
+	explicit     *Authorizer // see Explicit; nil if no rule has api.ManageProjects
 }
 
 // scope holds the capabilities for the names that match a pattern.
@@ -62,7 +64,33 @@ var nodeOperatorCapabilities = []api.Capability{api.ReadNode, api.WriteNode, api
 // Of returns the combined permissions of the policies.
 func Of(policies ...*Policy) (*Authorizer, error) { return compile(policies) }
 
+// projectVolumeCapabilities are those for volumes that api.ManageProjects implies.
+var projectVolumeCapabilities = []api.Capability{api.ReadVolume, api.CreateVolume, api.WriteVolume, api.DeleteVolume}
+
+// Explicit returns the permissions without those that api.ManageProjects implies. Only they apply to the
+// variables and volumes that give access to a host.
+func (a *Authorizer) Explicit() *Authorizer { return cmp.Or(a.explicit, a) }
+
 func compile(policies []*Policy) (*Authorizer, error) {
+	a, err := compileExplicit(policies)
+	if err != nil || !slices.ContainsFunc(a.namespaces, func(s scope) bool { return s.grants[api.ManageProjects] }) {
+		return a, err
+	}
+	if a.explicit, err = compileExplicit(policies); err != nil {
+		return nil, err
+	}
+	for i := range a.namespaces {
+		if s := &a.namespaces[i]; s.grants[api.ManageProjects] {
+			s.grant(capabilitySet(projectVolumeCapabilities))
+			if err := addRule(&s.paths, variableRules, NamedRule{Name: "*", Capabilities: []string{"list", "read", "write", "destroy"}}); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return a, nil
+}
+
+func compileExplicit(policies []*Policy) (*Authorizer, error) {
 	r := &Authorizer{levels: map[string]string{}}
 	for _, p := range policies {
 		for _, rule := range p.Namespaces {

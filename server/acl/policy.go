@@ -76,7 +76,7 @@ var (
 		"csi-list-volume", "csi-read-volume", api.ReadVolume}
 	writeCapabilities = append([]api.Capability{api.ScaleJob, api.SubmitJob, api.DispatchJob, api.ReadLogs, api.ReadFS, api.AllocExec, api.AllocLifecycle,
 		"csi-write-volume", "csi-mount-volume", "submit-recommendation", api.CreateVolume, api.RegisterVolume, api.WriteVolume, api.DeleteVolume}, readCapabilities...)
-	explicitCapabilities = []api.Capability{"alloc-node-exec", "csi-register-plugin", "sentinel-override", api.DeleteServiceRegistration, deny}
+	explicitCapabilities = []api.Capability{"alloc-node-exec", "csi-register-plugin", "sentinel-override", api.DeleteServiceRegistration, api.ManageProjects, deny}
 
 	namespaceRules = ruleKind{"capability", map[string][]api.Capability{"read": readCapabilities, "write": writeCapabilities, "scale": scaleCapabilities, deny: {deny}}, capabilitySet(writeCapabilities, scaleCapabilities, explicitCapabilities)}
 	poolRules      = ruleKind{"capability", map[string][]api.Capability{"read": {"read"}, "write": {"read", "write", "delete"}, deny: {deny}}, capabilitySet([]api.Capability{"read", "write", "delete", deny})}

@@ -44,10 +44,11 @@ const (
 	RegisterVolume  Capability = "host-volume-register"
 	WriteVolume     Capability = "host-volume-write"
 	DeleteVolume    Capability = "host-volume-delete"
-	ActAsNode       Capability = "node:self"   // only the node that the request is about
-	ActAsServer     Capability = "server:self" // only servers, for themselves
-	Trust           Capability = "trust"       // changes cluster membership; for users and servers, not client nodes
-	ManageAccess    Capability = "access"      // manages ACLs
+	ManageProjects  Capability = "manage-projects" // the namespace's variables and volumes, except those that give access to a host
+	ActAsNode       Capability = "node:self"       // only the node that the request is about
+	ActAsServer     Capability = "server:self"     // only servers, for themselves
+	Trust           Capability = "trust"           // changes cluster membership; for users and servers, not client nodes
+	ManageAccess    Capability = "access"          // manages ACLs
 )
 
 // Kind is how the server treats a route.

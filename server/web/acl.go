@@ -7,6 +7,7 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -190,7 +191,7 @@ func (a aclHandler) writePolicy(r *request) (writeResult, error) {
 	if err := checkPolicy(&p); err != nil {
 		return writeResult{}, err
 	}
-	if err := a.checkDeleteCapability(&p); err != nil {
+	if err := a.checkNewCapabilities(&p); err != nil {
 		return writeResult{}, err
 	}
 	return a.applyChange(r, aclChange{prepare: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
@@ -205,6 +206,17 @@ func (a aclHandler) writePolicy(r *request) (writeResult, error) {
 		swap, err := acl.PutPolicy(sn, &p)
 		return []state.MetaSwap{swap}, err
 	}})
+}
+
+// checkNewCapabilities refuses a policy with a capability that a server does not know yet, because that
+// server could not read any of the policy.
+func (h *apiHandler) checkNewCapabilities(p *cluster.ACLPolicy) error {
+	for capability, kind := range map[api.Capability]state.Kind{api.DeleteServiceRegistration: state.KindDeregisterService, api.ManageProjects: state.KindFields05} {
+		if err := h.storage.checkServersSupport(kind); err != nil && strings.Contains(p.Rules, string(capability)) {
+			return cluster.Errorf(cluster.CodeOf(err), "write policy %q: all servers must know the capability %q: %w", p.Name, capability, err)
+		}
+	}
+	return nil
 }
 
 // checkPolicy validates a policy's name, rules, description and job binding.

@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/web/internal/joblint"
 )
@@ -129,14 +130,18 @@ func (h *apiHandler) admitVolumes(r *request, job *cluster.Job) error {
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
-			volume, need := g.Volumes[name], "write"
+			volume, need, capability := g.Volumes[name], "write", api.WriteVolume
 			if volume.ReadOnly {
-				need = "read"
+				need, capability = "read", api.ReadVolume
 			}
 			for index := range max(1, g.Count) {
-				if source := volume.SourceFor(index); !r.authorizer.Volume(source, !volume.ReadOnly) && !canUseDynamicVolume(r, sn, job.Namespace, source, !volume.ReadOnly) {
+				source := volume.SourceFor(index)
+				if !r.authorizer.Volume(source, !volume.ReadOnly) && !canUseDynamicVolume(r, sn, job.Namespace, source, capability) {
 					return cluster.Errorf(cluster.CodeForbidden, "Permission denied: group %q uses host volume %.128q, which requires a policy with host_volume %.128q { policy = %q }, unless it is created first with `cluster volume create` and the caller has the permission %q",
 						g.Name, source, source, need, acl.PhraseFor(api.WriteVolume))
+				}
+				if err := r.authorizeVolume(sn, capability, &cluster.Volume{Namespace: job.Namespace, Name: source}); err != nil {
+					return err
 				}
 				if !volume.PerAlloc {
 					break
@@ -149,18 +154,9 @@ func (h *apiHandler) admitVolumes(r *request, job *cluster.Job) error {
 
 // canUseDynamicVolume reports whether name is a dynamic volume of the namespace, no node configures
 // a host volume with that name, and the caller has the required access.
-func canUseDynamicVolume(r *request, sn *state.Snapshot, namespace, name string, write bool) bool {
-	needs := api.ReadVolume
-	if write {
-		needs = api.WriteVolume
-	}
-	if !r.authorizer.May(needs, acl.Resource{Namespace: namespace}) {
+func canUseDynamicVolume(r *request, sn *state.Snapshot, namespace, name string, needs api.Capability) bool {
+	if !r.authorizer.May(needs, acl.Resource{Namespace: namespace}) || projects.IsStaticVolume(sn, name) {
 		return false
-	}
-	for node := range sn.Nodes() {
-		if _, configured := node.HostVolume(name); configured {
-			return false
-		}
 	}
 	for v := range sn.Volumes(namespace) {
 		if v.Name == name {

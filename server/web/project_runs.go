@@ -63,7 +63,7 @@ func (h *projectHandler) authorizeRunRequest(r *request, req api.ProjectRunReque
 		err = h.authorizeUpload(r, sn, req.UploadID)
 	}
 	if err == nil && req.Kind == api.RunSync { // the caller becomes the owner
-		err = h.checkProjectOwner(r, user, "")
+		err = h.checkProjectOwner(r, user, "", req.Allow)
 	}
 	return user, err
 }

@@ -178,7 +178,7 @@ func (h *projectHandler) writeProject(r *request) (writeResult, error) {
 		}
 		owner = api.ProjectOwner{Name: tokenName(token), Token: token.AccessorID}
 	}
-	if err := h.checkProjectOwner(r, owner, req.Settings.Format); err != nil {
+	if err := h.checkProjectOwner(r, owner, req.Settings.Format, req.Settings.Allow); err != nil {
 		return writeResult{}, err
 	}
 	var response api.ProjectWriteResponse
@@ -203,13 +203,16 @@ func (h *projectHandler) writeProject(r *request) (writeResult, error) {
 }
 
 // checkProjectOwner refuses an owner who could not sync the project. format can be "".
-func (h *projectHandler) checkProjectOwner(r *request, owner api.ProjectOwner, format api.ProjectFormat) error {
+func (h *projectHandler) checkProjectOwner(r *request, owner api.ProjectOwner, format api.ProjectFormat, allow []api.ProjectOptIn) error {
 	sn := h.Core.Snapshot()
 	authorizer, err := projects.OwnerAuthorizer(sn, r.project(), owner, h.Core.Time())
 	if err != nil {
 		return cluster.Errorf(cluster.CodeRejected, "write project %.70q: %s has expired, or may not submit jobs in its namespace", r.arg, owner.Name)
 	}
 	missing := projects.MissingPermission(sn, r.project(), format, authorizer)
+	if missing == nil && len(allow) == 0 && projects.MissingPermission(sn, r.project(), format, authorizer.Explicit()) != nil {
+		return protectedError(fmt.Sprintf("project %.70q", r.arg), projects.NewProtection(sn, r.namespace, authorizer).Project(r.arg), "a policy for that project")
+	}
 	if missing == nil {
 		return nil
 	}

@@ -43,16 +43,3 @@ func (h *apiHandler) deleteService(r *request) (writeResult, error) {
 	})
 	return writeResult{index: result.Index}, err
 }
-
-// checkDeleteCapability refuses a policy that grants DeleteServiceRegistration while an older server,
-// which could not read any of that policy, is in the cluster.
-func (h *apiHandler) checkDeleteCapability(p *cluster.ACLPolicy) error {
-	c, gated := h.Core.(interface{ CheckSupported(state.Kind) error })
-	if !gated || !strings.Contains(p.Rules, string(api.DeleteServiceRegistration)) {
-		return nil
-	}
-	if err := c.CheckSupported(state.KindDeregisterService); err != nil {
-		return cluster.Errorf(cluster.CodeOf(err), "write policy %q: all servers must know the capability %q: %w", p.Name, api.DeleteServiceRegistration, err)
-	}
-	return nil
-}

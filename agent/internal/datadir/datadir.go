@@ -93,7 +93,7 @@ func (d Dir) Images() string { return filepath.Join(string(d), "images") }
 // StandbyImages returns the directory that records which images are kept for which jobs.
 func (d Dir) StandbyImages() string { return filepath.Join(string(d), "standby-images") }
 
-// ImageAccess returns the directory that records who may use the images that needed a registry login.
+// ImageAccess returns the directory that records which namespaces and jobs may use the images that needed a registry login.
 func (d Dir) ImageAccess() string { return filepath.Join(string(d), "image-access") }
 
 // Engine returns the file that names the selected container engine.

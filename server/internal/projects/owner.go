@@ -41,7 +41,7 @@ func MissingPermission(sn *state.Snapshot, key Key, format api.ProjectFormat, a 
 	writable := func(variable string) *Permission { return missing(variable, api.ReadVariable, api.WriteVariable) }
 	found := cmp.Or(missing("", api.SubmitJob, api.ListJobs, api.ReadJob, api.ReadVolume), missing(api.ProjectVariablePath(key.Name), api.ReadVariable))
 	for _, job := range Jobs(sn, key) {
-		if format = api.FormatCompose; job.Meta[cluster.MetaComposeProject] == kube.EngineName(key.Name) {
+		if format = api.FormatCompose; isFromManifest(job) {
 			format = api.FormatKubernetes
 		}
 		if ref, ok := kube.ParseRef(job.Meta[cluster.MetaKubeObject]); ok && format == api.FormatKubernetes {
@@ -76,7 +76,7 @@ func (e *Edit) NextOwner(settings api.ProjectSettings, user api.ProjectOwner, to
 		return user, nil
 	}
 	if _, err := OwnerAuthorizer(e.sn, e.Key, e.Owner, now.Add(minOwnerLifetime)); err != nil {
-		return user, nil // the present owner is no better
+		return user, nil // the present owner does not last either
 	}
 	present := &cluster.ACLToken{Type: cluster.ACLTokenManagement} // an operator of a host
 	if e.Owner.Token != "" {

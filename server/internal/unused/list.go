@@ -5,12 +5,12 @@ package unused
 import (
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/storage/shares"
 	"github.com/cluster/cluster/server/internal/storage/volumes"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
@@ -85,14 +85,8 @@ func (l *lister) listVolumes() {
 			item.Size = new(max(v.RequestedCapacityMinBytes, v.CapacityBytes))
 		}
 		idle := v.State == cluster.VolumeReady && v.Move == nil && v.ClassMove == nil && n != nil && n.Alive()
-		l.note(v.Name, item, n, idle && !isRegistered(v) && !v.IsBackupTest() && !l.usesVolume(v.Name))
+		l.note(v.Name, item, n, idle && !shares.IsRegistered(v) && !v.IsBackupTest() && !l.usesVolume(v.Name))
 	}
-}
-
-// isRegistered reports whether the volume is a user's own directory or share, whose files a deletion
-// would leave. A node names the directory of a volume that it creates after its ID.
-func isRegistered(v *cluster.Volume) bool {
-	return v.StorageClass() == "" || v.StorageClass() == cluster.ClassLocal && !strings.Contains(v.HostPath, v.ID.String())
 }
 
 func (l *lister) listNodeData() {

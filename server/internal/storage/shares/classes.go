@@ -260,3 +260,9 @@ func describeClass(v *cluster.Volume) string {
 func rejected(format string, args ...any) error {
 	return cluster.Errorf(cluster.CodeRejected, format, args...)
 }
+
+// IsRegistered reports whether the volume is a user's own directory or share, whose files a deletion
+// would leave. A node names the directory of a volume that it creates after its ID.
+func IsRegistered(v *cluster.Volume) bool {
+	return v.StorageClass() == "" || v.StorageClass() == cluster.ClassLocal && v.HostPath != "" && !strings.Contains(v.HostPath, v.ID.String())
+}
