@@ -238,8 +238,8 @@ type ProjectRunSpec struct {
 	// that preceded it.
 	Baseline map[string]ProjectJobVersion `json:",omitempty"`
 	Commit   *GitCommit                   `json:",omitempty"` // set by the node, which fetches it
-	// HeldInputs are ProjectRunReportRequest.Inputs that must not be deployed again, or "".
-	HeldInputs string `json:",omitempty"`
+	// HeldInputs are ProjectRunReportRequest.Inputs that must not be deployed again.
+	HeldInputs []string `json:",omitempty"`
 	// MissingSubmodules is set by the node too.
 	MissingSubmodules []MissingSubmodule `json:",omitempty"`
 }

@@ -145,6 +145,9 @@ func (r *reconciler) startPending(run *Run) step {
 		}
 		return step{}
 	}
+	if s, waits := r.awaitHeldPlan(run); waits {
+		return s
+	}
 	return step{edit: func(e *Edit) { e.start(e.Run(run.ID)) }}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/vars"
 )
 
 // A rejection is retried after a third of the time that it has lasted, within these limits.
@@ -22,12 +23,29 @@ func (p *Project) lastVerdict() *Run {
 	})
 }
 
-// heldInputs returns the encrypted inputs that a run must not deploy, or nil: those of the last sync, if that has
-// failed, or a user has changed its jobs since. Otherwise a new commit is planned anyway, which finds pushed images.
-func (p *Project) heldInputs(sn *state.Snapshot, run *Run) []byte {
+// heldInputs returns the inputs that a run must not deploy.
+func (p *Project) heldInputs(sn *state.Snapshot, sealer vars.Sealer, run *Run) (all []string) {
+	if run.Kind != api.RunSync || run.Trigger == api.TriggerUser || differsFromBaseline(sn, p.Key, run) {
+		return nil
+	}
+	sealed := [][]byte{p.lastInputs(sn, run)}
+	if held := p.heldRun(sn); held != nil && p.holdsRollback(sn, run) {
+		sealed = append(sealed, held.Inputs)
+	}
+	for _, one := range sealed {
+		var inputs string
+		if one != nil && unseal(sealer, recordKey(p.Key), one, &inputs) == nil { // without them, the commit is deployed
+			all = append(all, inputs)
+		}
+	}
+	return all
+}
+
+// lastInputs returns the encrypted inputs of the last sync, if that has failed, or a user has changed its jobs
+// since; or nil. Otherwise a new commit is planned anyway, which finds pushed images.
+func (p *Project) lastInputs(sn *state.Snapshot, run *Run) []byte {
 	last := p.lastVerdict()
-	if last == nil || run.Trigger == api.TriggerUser || run.Target.Commit == p.Settled.Commit ||
-		last.Target.Version != run.Target.Version || last.Target.Values != run.Target.Values || differsFromBaseline(sn, p.Key, run) {
+	if last == nil || run.Target.Commit == p.Settled.Commit || last.Target.Version != run.Target.Version || last.Target.Values != run.Target.Values {
 		return nil
 	}
 	switch last.State {
@@ -40,7 +58,7 @@ func (p *Project) heldInputs(sn *state.Snapshot, run *Run) []byte {
 	case api.RunSucceeded:
 		history := ReadHistory(sn, p.Key)
 		edited := slices.ContainsFunc(Jobs(sn, p.Key), history.newest().lacksVersionOf)
-		if edited || p.HeldCommit != "" || history.HasDeploymentAfter(last.EndTime) {
+		if edited || history.HasDeploymentAfter(last.EndTime) {
 			return last.Inputs
 		}
 	}
@@ -49,9 +67,6 @@ func (p *Project) heldInputs(sn *state.Snapshot, run *Run) []byte {
 
 // carryOver gives the commit of a skipped sync the result of the one before it.
 func (e *Edit) carryOver(run *Run) {
-	if e.HeldCommit != "" {
-		e.HeldCommit = run.Target.Commit
-	}
 	e.Settled = run.Target
 	for earlier := e.LastRun(api.RunSync); earlier != e.lastVerdict(); earlier = e.LastRun(api.RunSync) {
 		earlier.Unchanged = true // an interrupted attempt
@@ -83,8 +98,9 @@ func (p *Project) retriedRejection(target Target) (*Run, time.Time) {
 // other runs out of the list.
 func (e *Edit) forgetRepetitions() {
 	last := cmp.Or(e.LastRun(api.RunSync), new(Run)).ID
+	held := cmp.Or(e.heldRun(e.sn), new(Run)).ID
 	e.Runs = slices.DeleteFunc(e.Runs, func(r Run) bool {
-		repeats := r.Unchanged || r.Trigger == api.TriggerRetry && r.State == api.RunRejected
-		return repeats && r.ID != last && r.Baseline == nil && e.sn.Job(e.Namespace, r.JobID) == nil
+		repeats := r.Unchanged || r.Trigger == api.TriggerRetry && r.State == api.RunRejected || r.plansHeldCommit() && r.State.Done()
+		return repeats && r.ID != last && r.ID != held && r.Baseline == nil && e.sn.Job(e.Namespace, r.JobID) == nil
 	})
 }

@@ -1,6 +1,7 @@
 package projects
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,7 +17,7 @@ func (w *world) reportInputs(inputs string, result api.ProjectRunResult) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	if in.Spec.HeldInputs == inputs {
+	if slices.Contains(in.Spec.HeldInputs, inputs) {
 		result = api.ProjectRunResult{State: api.RunCanceled, Unchanged: true}
 	}
 	result.Commit = &api.GitCommit{Hash: run.Target.Commit}

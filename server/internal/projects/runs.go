@@ -174,7 +174,7 @@ func (e *Edit) queue(id string, kind api.ProjectRunKind, trigger api.ProjectRunT
 	e.forgetRepetitions()
 	for i := len(e.Runs) - 1; i >= 0 && len(e.Runs) >= maxRuns; i-- {
 		old := &e.Runs[i] // the last deployments explain the project's status
-		if old.State.Done() && old != e.LastRun(api.RunSync) && old != e.lastVerdict() && old != e.LastRun(api.RunImages) {
+		if old.State.Done() && old != e.LastRun(api.RunSync) && old != e.lastVerdict() && old != e.LastRun(api.RunImages) && old != e.heldRun(e.sn) {
 			e.Runs = slices.Delete(e.Runs, i, i+1)
 		}
 	}
@@ -185,6 +185,9 @@ func (e *Edit) queue(id string, kind api.ProjectRunKind, trigger api.ProjectRunT
 // start marks a run as running. It is rolled back to the jobs from before any unfinished runs.
 func (e *Edit) start(run *Run) {
 	run.State, run.StartTime, run.Target = api.RunRunning, e.Now, e.target(e.sn)
+	if run.plansHeldCommit() {
+		run.Target = e.heldTarget(e.sn)
+	}
 	if !run.deploys() {
 		return
 	}
@@ -238,7 +241,10 @@ func (e *Edit) Report(sealer vars.Sealer, run *Run, report api.ProjectRunReportR
 		if run.Stopping != nil && result.State == api.RunInterrupted {
 			result.State, result.Message = run.Stopping.State, run.Stopping.Message
 		}
-		e.finish(run, result)
+		repeats := result.Unchanged && e.repeatsRollback(sealer, cleanText(report.Inputs))
+		if e.finish(run, result); repeats {
+			e.extendHold(run)
+		}
 		return nil
 	}
 	if !result.Interruptible {
@@ -375,7 +381,9 @@ func (p *Project) Input(sn *state.Snapshot, sealer vars.Sealer, run *Run) (in ap
 		return in, cluster.Errorf(cluster.CodeRejected, "the settings of project %q have changed since the run started", p.Name)
 	case run.needsGit():
 		in.Git, err = p.remote(sealer)
-		_ = unseal(sealer, recordKey(p.Key), p.heldInputs(sn, run), &in.Spec.HeldInputs) // without them, the commit is deployed
+		if in.Spec.HeldInputs = p.heldInputs(sn, sealer, run); err == nil && run.plansHeldCommit() {
+			in.Git.Ref = run.Target.Commit
+		}
 	}
 	return in, err
 }

@@ -174,7 +174,11 @@ func (p *Project) syncState(target Target, last Revision, services []api.Project
 	case run == nil:
 		return api.SyncOutOfSync, "it has not been synced yet"
 	case last.RollbackTo != 0 && last.Time.After(run.EndTime):
-		return api.SyncOutOfSync, fmt.Sprintf("it was rolled back to revision %d", last.RollbackTo)
+		detail := fmt.Sprintf("it was rolled back to revision %d", last.RollbackTo)
+		if p.HeldCommit != "" && target.Values != run.Target.Values {
+			detail += ", so the change of its variable is not deployed"
+		}
+		return api.SyncOutOfSync, detail
 	case run.State == api.RunWaiting:
 		return api.SyncWaiting, run.Message
 	case run.State == api.RunCanceled:

@@ -62,7 +62,7 @@ func (r *run) noteInputs(d deployment, files *sourceFiles) (held bool) {
 		r.inputs = manifestInputs(d.objects)
 	}
 	r.reporter.update(func(report *api.ProjectRunReportRequest) { report.Inputs = r.inputs.digest })
-	return r.inputs.digest != "" && r.inputs.digest == r.spec.HeldInputs
+	return r.inputs.digest != "" && slices.Contains(r.spec.HeldInputs, r.inputs.digest)
 }
 
 // causeOf returns what a rejection can await, or "". Files that could not be read await nothing.

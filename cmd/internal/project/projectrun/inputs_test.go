@@ -28,7 +28,7 @@ func TestInputsAreWhatTheProjectReads(t *testing.T) {
 		}
 		root := writeSource(t, pairs...)
 		open := func(held string) (digest string, err error) {
-			r := newTestRun(t, root, api.ProjectRunSpec{Kind: api.RunSync, Source: api.SourceGit, HeldInputs: held,
+			r := newTestRun(t, root, api.ProjectRunSpec{Kind: api.RunSync, Source: api.SourceGit, HeldInputs: []string{held},
 				Settings: api.ProjectSettings{Git: &api.GitSource{Path: "app"}}})
 			_, err = r.open(t.Context())
 			return r.reporter.snapshot().Inputs, err
