@@ -155,6 +155,9 @@ type missingImageError struct{ error }
 
 func (e missingImageError) Unwrap() error { return e.error }
 
+// IsMissing reports whether a pull has failed because the registry lacks the image, or denies access to it.
+func IsMissing(err error) bool { return errors.As(err, new(missingImageError)) }
+
 // explainPull explains a failed pull by the registry's status, which is 0 if there was no response.
 func explainPull(ref reference.Named, status int, err error) error {
 	image, registry := reference.FamiliarString(ref), reference.Domain(ref)

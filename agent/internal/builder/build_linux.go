@@ -17,6 +17,7 @@ import (
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/internal/build/buildjob"
 	"github.com/cluster/cluster/internal/build/buildsession"
 	"github.com/cluster/cluster/internal/build/dockerfile"
@@ -240,7 +241,7 @@ func (b *build) report(ctx context.Context, title string, do func() (cached bool
 	case ctx.Err() != nil:
 		return &buildsession.Failure{Message: context.Cause(ctx).Error(), Step: title, Output: b.lastOutput}
 	case err != nil:
-		return &buildsession.Failure{Message: err.Error(), Step: title, Output: b.lastOutput}
+		return &buildsession.Failure{Message: err.Error(), Step: title, Output: b.lastOutput, MissingImage: image.IsMissing(err)}
 	case cached:
 		b.session.Report(buildsession.Event{Type: buildsession.EventCached, Step: b.stepNumber})
 	default:

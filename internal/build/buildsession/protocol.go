@@ -76,6 +76,9 @@ type Failure struct {
 	Line    int    `json:",omitempty"` // in the Dockerfile; 0 if no instruction is at fault
 	Step    string `json:",omitempty"` // the title of the step that failed
 	Output  []byte `json:",omitempty"` // the last lines that its command wrote
+	// MissingImage means that a registry lacks an image that the build uses, or denies access to it. Nodes up to
+	// 0.4.0 do not set it.
+	MissingImage bool `json:",omitempty"`
 }
 
 func (f *Failure) Error() string { return f.Message }

@@ -61,6 +61,8 @@ type BuildError struct {
 	Problem project.Problem
 	// Transient means that a node, the servers or a registry were unavailable.
 	Transient bool
+	// MissingImage means that a registry does not have a base image, at least not yet.
+	MissingImage bool
 }
 
 func (e *BuildError) Error() string { return e.Problem.String() }
@@ -87,7 +89,9 @@ func (b *ComposeBuilder) build(ctx context.Context, s types.ServiceConfig) error
 	reference, err := b.buildAnywhere(ctx, s)
 	if _, located := errors.AsType[*BuildError](err); err != nil && !located {
 		problem := b.Project.Explain(project.Problem{Code: project.ProblemBuild, Service: s.Name, Text: err.Error()})
-		err = &BuildError{problem, cluster.CodeOf(err) == cluster.CodeUnavailable || errors.As(err, new(transientError))}
+		failure, failed := errors.AsType[*buildsession.Failure](err)
+		err = &BuildError{Problem: problem, MissingImage: failed && failure.MissingImage,
+			Transient: cluster.CodeOf(err) == cluster.CodeUnavailable || errors.As(err, new(transientError))}
 	}
 	if err != nil {
 		return err

@@ -67,13 +67,13 @@ func (r *run) noteInputs(d deployment, files *sourceFiles) (held bool) {
 
 // causeOf returns what a rejection can await, or "". Files that could not be read await nothing.
 func (r *run) causeOf(err error) api.RejectionCause {
-	_, isBuild := asBuildError(err)
+	build, isBuild := asBuildError(err)
 	switch {
 	case r.spec.Kind == api.RunSync && errors.As(err, new(*submoduleError)): // the project may get access to it
 		return api.CauseCluster
-	case r.spec.Kind != api.RunSync || r.inputs.invalid || isBuild || errors.Is(err, deploy.ErrNoServices):
+	case r.spec.Kind != api.RunSync || r.inputs.invalid || isBuild && !build.MissingImage || errors.Is(err, deploy.ErrNoServices):
 		return ""
-	case slices.ContainsFunc(problemsOf(err), func(p project.Problem) bool { return p.Code == project.ProblemImage }):
+	case isBuild, slices.ContainsFunc(problemsOf(err), func(p project.Problem) bool { return p.Code == project.ProblemImage }):
 		return api.CauseImage
 	case r.inputs.digest != "" || cluster.CodeOf(err) == cluster.CodeForbidden:
 		return api.CauseCluster

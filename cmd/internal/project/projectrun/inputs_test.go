@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/cluster/cluster/cmd/internal/project/imagebuild"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 )
@@ -59,10 +60,12 @@ func TestOnlyRejectionsWithOutsideCausesAreRetried(t *testing.T) {
 		err    error
 		want   api.RejectionCause
 	}{
-		"missing image":    {inputs{digest: "d"}, refusal(project.ProblemImage), api.CauseImage},
-		"port in use":      {inputs{digest: "d"}, refusal(project.ProblemPortInUse), api.CauseCluster},
-		"unsupported key":  {inputs{digest: "d", invalid: true}, refusal(""), ""},
-		"unreadable files": {inputs{}, errors.New("invalid YAML"), ""},
+		"missing image":      {inputs{digest: "d"}, refusal(project.ProblemImage), api.CauseImage},
+		"missing base image": {inputs{digest: "d"}, &imagebuild.BuildError{MissingImage: true}, api.CauseImage},
+		"failed build":       {inputs{digest: "d"}, &imagebuild.BuildError{}, ""},
+		"port in use":        {inputs{digest: "d"}, refusal(project.ProblemPortInUse), api.CauseCluster},
+		"unsupported key":    {inputs{digest: "d", invalid: true}, refusal(""), ""},
+		"unreadable files":   {inputs{}, errors.New("invalid YAML"), ""},
 	} {
 		if got := (&run{spec: api.ProjectRunSpec{Kind: api.RunSync}, inputs: c.inputs}).causeOf(c.err); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
