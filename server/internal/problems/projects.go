@@ -99,7 +99,6 @@ func (f *finder) findFailedRun(p *projects.Project, run *projects.Run, noun stri
 }
 
 func (f *finder) findImageUpdates(p *projects.Project) {
-	var failures []string
 	for _, u := range p.Updates {
 		problem, name := projectProblem(api.ProblemImageUpdate, p), qualified(p.Namespace, p.Name)
 		problem.Detail, problem.Command = "It is used by "+strings.Join(u.Services, ", "), p.Command("updates")
@@ -112,19 +111,11 @@ func (f *finder) findImageUpdates(p *projects.Project) {
 			problem.Remedy, problem.Command = "Apply it", p.Command("updates -apply")
 			f.add(p.Key.String()+"/"+u.Image+"/"+u.NewDigest, problem)
 		}
-		if u.Error != "" {
-			failures = append(failures, u.Image+": "+u.Error)
-		}
 	}
-	for _, u := range p.UncheckedImages {
-		if u.Failed {
-			failures = append(failures, u.Image+": "+u.Reason)
-		}
-	}
-	if len(failures) > 0 {
+	if failure, lasts := p.ImageCheckFailure(f.Now); lasts {
 		problem := projectProblem(api.ProblemImageCheckFailed, p)
-		problem.Title, problem.Detail = "Project "+qualified(p.Namespace, p.Name)+" cannot check for image updates", failures[0]
-		problem.Command = p.Command("updates")
+		problem.Title, problem.Detail = "Project "+qualified(p.Namespace, p.Name)+" cannot check for image updates", failure
+		problem.Command, problem.Since = p.Command("updates"), p.ImagesFailingSince
 		f.add(p.Key.String(), problem)
 	}
 }

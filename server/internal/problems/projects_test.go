@@ -62,6 +62,9 @@ func TestProjectProblems(t *testing.T) {
 		"incomplete tags": {func(e *projects.Edit) {
 			e.UncheckedImages = []api.UncheckedImage{{Image: "app:main", Reason: "stopped"}, {Image: "db:1", Reason: "cut", Failed: true}}
 		}, "warning image-check-failed: Project shop cannot check for image updates: db:1: cut"},
+		"one failed check": {func(e *projects.Edit) {
+			e.Updates, e.ImagesFailingSince = []api.ImageUpdate{{Image: "db:1", Error: "timeout"}}, e.Now.Add(-time.Minute)
+		}, ""},
 		"registry outage": {func(e *projects.Edit) { e.Updates = []api.ImageUpdate{{Image: "db:1", Error: "timeout"}} },
 			"warning image-check-failed: Project shop cannot check for image updates: db:1: timeout"},
 	} {

@@ -22,6 +22,20 @@ import (
 // failingImageInterval is the longest time until a failed image check is repeated.
 const failingImageInterval = 30 * time.Minute
 
+// imageCheckGrace is how long image checks may fail before that is a problem.
+const imageCheckGrace = 2 * failingImageInterval
+
+// ImageCheckFailure returns the first failure of the last image check, or "", and whether checks have failed
+// for long enough to be a problem.
+func (p *Project) ImageCheckFailure(now time.Time) (text string, lasts bool) {
+	if i := slices.IndexFunc(p.Updates, func(u api.ImageUpdate) bool { return u.Error != "" }); i >= 0 {
+		text = p.Updates[i].Image + ": " + p.Updates[i].Error
+	} else if i := slices.IndexFunc(p.UncheckedImages, func(u api.UncheckedImage) bool { return u.Failed }); i >= 0 {
+		text = p.UncheckedImages[i].Image + ": " + p.UncheckedImages[i].Reason
+	}
+	return text, text != "" && now.Sub(p.ImagesFailingSince) >= imageCheckGrace
+}
+
 // deployedImage is a registry's image that jobs run.
 type deployedImage struct {
 	api.ImageUpdate // with Image, Services and Digest
@@ -119,6 +133,7 @@ func (c *controller) checkImages(ctx context.Context, d dueCheck) checkResult {
 	if d.requested != nil {
 		maxAge = 0
 	}
+	_, isProblem := p.ImageCheckFailure(time.Now())
 	jobs := JobsByProject(sn, p.Namespace)
 	inNamespace := deployedImages(sn, c.Open, slices.Concat(slices.Collect(maps.Values(jobs))...))
 	images, found := deployedImages(sn, c.Open, jobs[p.Key]), map[*deployedImage]api.ImageCheck{}
@@ -129,12 +144,20 @@ func (c *controller) checkImages(ctx context.Context, d dueCheck) checkResult {
 		found[image] = c.checkImage(ctx, c.withCredentials(imageRequest(p.Namespace, image, inNamespace), sn, jobs[p.Key]), image.Digest, maxAge)
 		if found[image].Error != "" {
 			result.succeeded, result.interval = false, min(result.interval, failingImageInterval)
+		} else if found[image].TagsError != "" && !isProblem { // a list that stays too long takes many requests each time
+			result.interval = min(result.interval, failingImageInterval)
 		}
 	}
 	if ctx.Err() == nil {
 		c.store(ctx, d, func(e *Edit) {
+			before, _ := e.ImageCheckFailure(e.Now)
 			e.noteImages(images, found)
 			e.UncheckedImages = uncheckedImages(sn, c.Open, jobs[p.Key], images, found)
+			if failure, _ := e.ImageCheckFailure(e.Now); failure == "" {
+				e.ImagesFailingSince = time.Time{}
+			} else if before == "" {
+				e.ImagesFailingSince = e.Now
+			}
 		})
 	}
 	return result
@@ -147,6 +170,9 @@ func (c *controller) checkImage(ctx context.Context, r api.ImageCheckRequest, di
 		cache.results, cache.paused = map[Key]cachedImage{}, map[string]time.Time{}
 	}
 	maps.DeleteFunc(cache.results, func(_ Key, old cachedImage) bool { return now.Sub(old.time) > defaultImageInterval })
+	if cache.results[key].result.TagsError != "" {
+		maxAge = min(maxAge, failingImageInterval/2)
+	}
 	if old, ok := cache.results[key]; ok && now.Sub(old.time) < maxAge &&
 		(digest == "" || digest == old.result.Digest || slices.Contains(old.request.Deployed, digest)) {
 		return old.result

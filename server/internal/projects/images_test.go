@@ -130,6 +130,31 @@ func TestFailedImageCheckIsNotCurrentAndHonorsRetryAfter(t *testing.T) {
 	})
 }
 
+func TestFailedImageCheckIsRepeatedBeforeItIsAProblem(t *testing.T) {
+	for _, failed := range []api.ImageCheck{{Error: "timeout"}, {Digest: "sha256:old", TagsError: "timeout"}} {
+		inWorld(t, func(w *world) {
+			expect := func(step string, wantShown, wantProblem bool) {
+				if text, lasts := w.project().ImageCheckFailure(time.Now()); (text != "") != wantShown || lasts != wantProblem {
+					t.Errorf("%+v, %s: the failure is %q, and is a problem: %t", failed, step, text, lasts)
+				}
+			}
+			w.setImage(failed)
+			w.watchImages(shop, api.ImageUpdatePolicy{Mode: api.ImagesNotify})
+			w.setImage(api.ImageCheck{Digest: "sha256:old"})
+			expect("after one failure", true, false)
+			w.pass(failingImageInterval)
+			expect("after the retry", false, false)
+
+			w.setImage(failed)
+			w.pass(defaultImageInterval + imageCheckGrace - time.Minute)
+			expect("in a later outage", true, false)
+			w.elect()
+			w.pass(2 * time.Minute)
+			expect("once it lasts", true, true)
+		})
+	}
+}
+
 func TestOnlyDigestsThatTheClusterHasPinnedAreCompared(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.setImage(api.ImageCheck{Digest: "sha256:new", Tags: []string{"16.4"}})

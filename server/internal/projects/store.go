@@ -71,6 +71,8 @@ type Project struct {
 	Updates         []api.ImageUpdate    `json:",omitempty"`
 	UncheckedImages []api.UncheckedImage `json:",omitempty"`
 	TriedDigests    []string             `json:",omitempty"` // those that a run has deployed, successfully or not
+	// ImagesFailingSince is the first of the consecutive image checks that have failed. A leader of 0.4.0 leaves it zero.
+	ImagesFailingSince time.Time `json:",omitzero"`
 }
 
 // FetchStatus is the outcome of the polls, as of the last one that had a new outcome.
