@@ -17,11 +17,11 @@ import (
 // with a tag for each commit about 200,000 tags.
 const maxTags, maxTagPages, maxTagLength = 20_000, 1000, 128
 
-// canBeVersionOf reports whether two tags have the same text before their first digit. That rules out the
-// tags of commits, pull requests and signatures, except for bare hashes, which are ruled out too.
+// canBeVersionOf reports whether two tags have the same text before their first digit, apart from a v.
+// That rules out the tags of commits, pull requests and signatures. Bare hashes are ruled out too.
 func canBeVersionOf(current, tag string) bool {
 	const decimal, minHashLength = "0123456789", 7
-	prefix := func(tag string) string { return tag[:strings.IndexAny(tag+"0", decimal)] }
+	prefix := func(tag string) string { return strings.TrimSuffix(tag[:strings.IndexAny(tag+"0", decimal)], "v") }
 	isHash := len(tag) >= minHashLength && strings.Trim(tag, decimal+"abcdef") == "" && strings.Trim(tag, decimal) != ""
 	return len(tag) <= maxTagLength && prefix(tag) == prefix(current) && !isHash
 }

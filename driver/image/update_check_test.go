@@ -162,10 +162,10 @@ func TestUpdateCheckSparesRateLimitsAndReportsOutages(t *testing.T) {
 func TestUpdateCheckListsTags(t *testing.T) {
 	r := newUpdateRegistry(t)
 	var current string
-	for _, tag := range []string{"2", "sha256-0.sig", "commit-1", "12ab34c", "1"} {
+	for _, tag := range []string{"2", "sha256-0.sig", "commit-1", "12ab34c", "v3", "1"} {
 		current = r.push(tag, "linux/amd64=a")
 	}
-	if status, _, err := r.check(UpdateQuery{ListTags: true}); !slices.Equal(slices.Sorted(slices.Values(status.Tags)), []string{"1", "2"}) {
+	if status, _, err := r.check(UpdateQuery{ListTags: true}); !slices.Equal(slices.Sorted(slices.Values(status.Tags)), []string{"1", "2", "v3"}) {
 		t.Errorf("got %+v, %v", status, err)
 	}
 	for pages, want := range map[int]int{3: 3, 1 << 20: maxTagPages} {

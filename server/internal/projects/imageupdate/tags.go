@@ -19,10 +19,12 @@ import (
 type versionTag struct {
 	// form is the tag without its version numbers, commit hashes and prerelease. Only tags of one form
 	// can be compared.
-	form       string
+	form string
+	// family is the form without what projects change between releases: a leading v, and a fourth number.
+	family     string
 	numbers    []int64 // of the version itself
 	prerelease []int64 // its stage and number; nil for a release
-	build      []int64 // the numbers after the version, such as those of ls281 and alpine3.20
+	build      []int64 // the hotfix, and the numbers after it, such as those of ls281 and alpine3.20
 }
 
 var (
@@ -36,11 +38,23 @@ var (
 	platform    = lazy.Regexp(`^(amd64|arm64|aarch64|arm32|armv\d|i386|x86|x64|ppc64le|s390x|riscv64)(v\d)?$`)
 	// variant matches a suffix whose number the user has chosen, so an update must keep it.
 	variant    = lazy.Regexp(`^[-_.](pg|php|py|python|node|jdk|jre|java|cuda|cu|rocm|libtorrentv|debian-|x86_)\d+(\.\d+)*`)
-	prerelease = lazy.Regexp(`^[-_.]?(alpha|beta|rc)(?:[-.]?(\d{1,9}))?($|[-_.])`)
+	prerelease = lazy.Regexp(`(?i)^[-_.]?(alpha|beta|preview|pre|rc)(?:[-.]?(\d{1,9}))?($|[-_.])`)
+	// shortPrerelease needs a number, because -dev is also a variant, and a letter can count hotfixes.
+	shortPrerelease = lazy.Regexp(`^(a|b|[-.]dev|-[mM])(\d{1,3})($|[-_.])`)
+	// hotfix follows a release, and precedes the next.
+	hotfix = lazy.Regexp(`^-(?:hotfix|security)(?:[-.]?(\d{1,9}))?($|[-_.])`)
+	// decimalHash matches the commit hashes without a letter, which are about 1 in 30. Eight digits can be a date.
+	decimalHash = lazy.Regexp(`^(\d{7}|[013-9]\d{7}|2[1-9]\d{6})$`)
 	// linuxServerBuild ends the tags of linuxserver.io, whose other numbers come and go between releases.
 	linuxServerBuild = lazy.Regexp(`-ls(\d{1,9})$`)
 	plainWord        = lazy.Regexp(`\b[a-z]{3,}\b`)
 )
+
+// stages orders prereleases.
+var stages = map[string]int64{"dev": 0, "m": 1, "a": 1, "alpha": 1, "b": 2, "beta": 2, "pre": 3, "preview": 3, "rc": 4}
+
+// releaseNumbers is how many numbers of a version name a release.
+const releaseNumbers = 3
 
 func isDigit(r rune) bool { return r >= '0' && r <= '9' }
 
@@ -62,7 +76,7 @@ func parseTag(tag string) (v versionTag, ok bool) {
 	}
 	prefix, rest, separator, dateDigits := tag[:start], tag[start:], byte('.'), 0
 	first := tagPart().FindString(tag[strings.LastIndexAny(prefix, "-_.")+1:])
-	if hashLabel().MatchString(prefix) || hexWord().MatchString(first) && !buildNumber().MatchString(first) {
+	if hashLabel().MatchString(prefix) || decimalHash().MatchString(first) || hexWord().MatchString(first) && !buildNumber().MatchString(first) {
 		return v, false
 	}
 	for {
@@ -85,16 +99,29 @@ func parseTag(tag string) (v versionTag, ok bool) {
 	if buildNumber().MatchString(first) {
 		dateDigits = 0
 	}
-	v.form = fmt.Sprintf("%s/%c%d/%d/", prefix, separator, len(v.numbers), dateDigits)
-	return v, v.parseSuffix(rest)
+	ok = v.parseSuffix(rest)
+	v.family = fmt.Sprintf("%s/%c%d/%d/%s", strings.TrimSuffix(prefix, "v"), separator, len(v.release()), dateDigits, v.form)
+	v.form = fmt.Sprintf("%s/%d/%s", prefix, len(v.numbers), v.family)
+	return v, ok
 }
+
+func (v versionTag) release() []int64 { return v.numbers[:min(len(v.numbers), releaseNumbers)] }
 
 // parseSuffix adds what follows the version numbers.
 func (v *versionTag) parseSuffix(rest string) (ok bool) {
-	if found := prerelease().FindStringSubmatch(rest); found != nil {
+	found := prerelease().FindStringSubmatch(rest)
+	if found == nil {
+		found = shortPrerelease().FindStringSubmatch(rest)
+	}
+	if found != nil {
 		number, _ := strconv.ParseInt(found[2], 10, 64) // 0 if there is none
-		v.prerelease = []int64{int64(slices.Index([]string{"alpha", "beta", "rc"}, found[1])), number}
+		v.prerelease = []int64{stages[strings.ToLower(strings.Trim(found[1], "-."))], number}
 		rest = found[3] + rest[len(found[0]):]
+	}
+	v.build = []int64{0}
+	if found := hotfix().FindStringSubmatch(rest); found != nil {
+		number, _ := strconv.ParseInt(found[1], 10, 64) // 0 if there is none
+		v.build[0], rest = number+1, found[2]+rest[len(found[0]):]
 	}
 	if found := linuxServerBuild().FindStringSubmatch(rest); found != nil {
 		rest = strings.Join(append(plainWord().FindAllString(rest, -1), "ls"+found[1]), "-")
@@ -129,7 +156,7 @@ func (v *versionTag) parseSuffix(rest string) (ok bool) {
 // unordered stands for a commit hash in versionTag.build.
 const unordered = -1
 
-// compare orders two tags of the same form.
+// compare orders two tags of the same family.
 func (v versionTag) compare(other versionTag) int {
 	return cmp.Or(slices.Compare(v.numbers, other.numbers), lists.CompareBool(v.prerelease == nil, other.prerelease == nil),
 		slices.Compare(v.prerelease, other.prerelease), slices.CompareFunc(v.build, other.build, func(a, b int64) int {
@@ -167,7 +194,8 @@ func CheckConstraint(text string) error {
 }
 
 // NewestTag returns the highest of the tags that is newer than current, and has the same form: the same
-// words, variant and precision. It must satisfy all valid constraints, and is a prerelease only if current
+// words, variant and precision. If a later release exists only with or without a leading v or a fourth
+// number, it returns that. The tag must satisfy all valid constraints, and is a prerelease only if current
 // is one. The result is "" if there is none.
 func NewestTag(current string, tags, constraints []string) (newest string) {
 	best, ok := parseTag(current)
@@ -180,10 +208,18 @@ func NewestTag(current string, tags, constraints []string) (newest string) {
 		parsed, _ := version.NewConstraint(text)
 		all = append(all, parsed...)
 	}
+	other, otherTag := best, "" // the newest of the family's other forms
 	for _, tag := range tags {
-		if v, ok := parseTag(tag); ok && v.form == best.form && (acceptsPrerelease || v.prerelease == nil) && v.compare(best) > 0 && v.satisfies(all) {
+		switch v, ok := parseTag(tag); {
+		case !ok || v.family != best.family || v.prerelease != nil && !acceptsPrerelease || !v.satisfies(all):
+		case v.form == best.form && v.compare(best) > 0:
 			best, newest = v, tag
+		case v.form != best.form && v.compare(other) > 0:
+			other, otherTag = v, tag
 		}
+	}
+	if slices.Compare(other.release(), best.release()) > 0 {
+		return otherTag
 	}
 	return newest
 }
