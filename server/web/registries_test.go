@@ -54,7 +54,7 @@ func TestRegistryLoginIsVerifiedAndGoesOnlyToNodesThatNeedIt(t *testing.T) {
 	if all, _, err := w.client.Registries(ctx, api.Query{}); err != nil || len(all) != 1 || all[0].Registry != "docker.io" {
 		t.Errorf("got the logins %v, %v; want docker.io", all, err)
 	}
-	for image, want := range map[string]bool{"team/app:1": true, "ghcr.io/team/app:1": false} {
+	for image, want := range map[string]bool{"team/app:1": true, "index.docker.io/team/app:1": true, "registry-1.docker.io/team/app:1": true, "ghcr.io/team/app:1": false} {
 		if found, err := w.client.ResolveImage(ctx, nodeID, "default", image); err != nil || found.Pushed != want {
 			t.Errorf("%s: got %+v, %v; want the login to be sent: %v", image, found, err, want)
 		}
@@ -64,7 +64,7 @@ func TestRegistryLoginIsVerifiedAndGoesOnlyToNodesThatNeedIt(t *testing.T) {
 	}
 
 	read := func() error {
-		got, err := w.asNode(nodeID).RegistryLoginOf(ctx, nodeID.String(), "docker.io", api.ServiceImage{Namespace: "default"})
+		got, err := w.asNode(nodeID).RegistryLoginOf(ctx, nodeID.String(), "registry-1.docker.io", api.ServiceImage{Namespace: "default"}) // as in an image's name
 		if err == nil && (got == nil || *got != right) {
 			t.Errorf("the node got the login %v", got)
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/text/registryhost"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
@@ -26,7 +27,7 @@ type login struct {
 }
 
 func loginKey(namespace, registry string) string {
-	return metakey.RegistryLoginPrefix + namespace + "/" + strings.ToLower(registry)
+	return metakey.RegistryLoginPrefix + namespace + "/" + registryhost.Of(strings.ToLower(registry))
 }
 
 // Changed returns the watch key of all logins.
