@@ -25,8 +25,8 @@ func registryArg(c *cli.Context) (string, error) {
 
 // explainOldServer explains the response of a server that lacks the routes.
 func explainOldServer(err error) error {
-	if cluster.CodeOf(err) == cluster.CodeNotFound {
-		return fmt.Errorf("%w: registry logins need version 0.5.0 or later on all servers: see `cluster server members`", err)
+	if cluster.ReasonOf(err) == cluster.ErrorUnknownRoute {
+		return errors.New("manage registry logins: a server runs a version that does not support them: upgrade it with `cluster upgrade`")
 	}
 	return err
 }
@@ -68,7 +68,9 @@ func readRegistryCredentials(c *cli.Context) (found api.RegistryCredentials, err
 	}
 	if found.Username == "" {
 		fmt.Fprint(c.App.Stderr, "Username: ")
-		found.Username = strings.TrimSpace(cli.ReadLine(c.App.Stdin))
+		if found.Username = strings.TrimSpace(cli.ReadLine(c.Stdin())); found.Username == "" {
+			return found, errors.New("read the user name: it is empty")
+		}
 	}
 	found.Password, err = cli.ReadCredential(c, "password or access token", "-")
 	return found, err
@@ -107,7 +109,7 @@ func registryLogout(app *cli.App) *cli.Command {
 		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			registry, err := registryArg(c)
 			if err == nil {
-				err = client.LogOutOfRegistry(c.Ctx(), registry)
+				err = explainOldServer(client.LogOutOfRegistry(c.Ctx(), registry))
 			}
 			if err == nil {
 				c.Out.Line("Logged out of %s for namespace %q", registry, c.Namespace(cluster.DefaultNamespace))
