@@ -18,6 +18,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/cgi"
+	"net/http/httputil"
 	"net/url"
 	"os"
 	"os/exec"
@@ -33,6 +34,9 @@ import (
 )
 
 const gitPassword = "open-sesame"
+
+// privateRegistryPort has the registry of port 5000, for clients with gitPassword.
+const privateRegistryPort = "5001"
 
 // gitHost serves repositories over HTTPS and SSH, a registry, and a gate that containers can wait at.
 type gitHost struct {
@@ -80,7 +84,25 @@ func startGitHost(t *testing.T, f *fleet.Fleet) *gitHost {
 	writeTree(t, h.Dir, map[string]string{"registry.yml": fmt.Sprintf(
 		"version: 0.1\nlog: {level: error, accesslog: {disabled: true}}\nstorage: {filesystem: {rootdirectory: %q}}\nhttp: {addr: ':5000'}\n", filepath.Join(h.Dir, "registry"))})
 	h.startServer(t, "5000", "docker-registry", "serve", filepath.Join(h.Dir, "registry.yml"))
+	h.servePrivateRegistry(t)
 	return h
+}
+
+func (h *gitHost) servePrivateRegistry(t *testing.T) {
+	registry := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: h.at("5000")})
+	registry.Transport = h.HTTP().Transport
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, password, _ := r.BasicAuth(); password == gitPassword {
+			registry.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("WWW-Authenticate", `Basic realm="registry"`)
+		w.WriteHeader(http.StatusUnauthorized)
+	})}
+	listener, err := h.Listen(t.Context(), "tcp", h.at(privateRegistryPort))
+	mustSucceed(t, err)
+	go server.Serve(listener) // it returns on Close
+	t.Cleanup(func() { server.Close() })
 }
 
 // startServer runs a program until the test ends, and waits until it listens on the port.

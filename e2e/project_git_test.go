@@ -71,6 +71,11 @@ type gitCluster struct {
 }
 
 func startGitCluster(t *testing.T, roles map[string]fleet.Role) *gitCluster {
+	return startGitClusterOf(t, "", roles)
+}
+
+// startGitClusterOf gives each node its own copy of a release, which an upgrade can replace. "" means this tree.
+func startGitClusterOf(t *testing.T, version release, roles map[string]fleet.Role) *gitCluster {
 	endToEnd(t)
 	if err := lan.Missing(); err != nil {
 		t.Skipf("cannot create test hosts: %v", err)
@@ -86,7 +91,15 @@ func startGitCluster(t *testing.T, roles map[string]fleet.Role) *gitCluster {
 	for name := range roles {
 		n, err := f.Node(name)
 		mustSucceed(t, err)
-		config := fmt.Sprintf("plugin \"docker\" {\n config {\n engine = \"built-in\"\n insecure_registries = [%q, %q]\n }\n}\n", c.host.at("5000"), c.host.at(giteaPort))
+		config := fmt.Sprintf("plugin \"docker\" {\n config {\n engine = \"built-in\"\n insecure_registries = [%q, %q, %q]\n }\n}\n",
+			c.host.at("5000"), c.host.at(privateRegistryPort), c.host.at(giteaPort))
+		if version != "" {
+			binary, err := version.binary()
+			mustSucceed(t, err)
+			n.Binary = filepath.Join(n.Dir, "cluster")
+			_, err = copyFile(binary, n.Binary)
+			mustSucceed(t, err)
+		}
 		if name == "a" {
 			config += "ingress { }\naddresses { http = \"0.0.0.0\" }\n"
 		}
@@ -163,11 +176,18 @@ func (p *gitProject) sendWebhook(t *testing.T, secret string) int {
 	return response.StatusCode
 }
 
-// deploy pushes a commit and sends the webhook.
+func (p *gitProject) poll(t *testing.T) {
+	t.Helper()
+	waitUntil(t, "a poll", func(ctx context.Context) error { return p.client().CheckProject(ctx, p.name, true, api.Query{}) })
+}
+
+// deploy pushes a commit and sends the webhook. Without a webhook secret, it requests a poll.
 func (p *gitProject) deploy(t *testing.T, subject string, files map[string]string) string {
 	t.Helper()
 	commit := p.push(t, subject, files)
-	if status := p.sendWebhook(t, p.webhookSecret); status/100 != 2 {
+	if p.webhookSecret == "" {
+		p.poll(t)
+	} else if status := p.sendWebhook(t, p.webhookSecret); status/100 != 2 {
 		t.Fatalf("the webhook has status %d", status)
 	}
 	return commit
@@ -318,6 +338,8 @@ func TestProjectFromGit(t *testing.T) {
 	t.Run("force push", p.testForcePush)
 	t.Run("bad commit", p.testBadCommit)
 	t.Run("image update", p.testImageUpdate)
+	t.Run("late base image", p.testLateBaseImage)
+	t.Run("private image update", c.testPrivateImageUpdate)
 	t.Run("SSH", c.testSSH)
 	t.Run("node files", c.testNodeFiles)
 	t.Run("stored files", c.testStoredFiles)
