@@ -27,7 +27,8 @@ type RollbackRequest struct {
 	// See project.Record.DataWriters.
 	KeepStateful bool
 	// KeepImpossible leaves a job as it is if it cannot be rolled back, instead of refusing the rollback. It
-	// also does so if the deployment of the earlier version has failed.
+	// also does so if the deployment of the earlier version has failed. It is set after a failure, so the
+	// pins that only the failed versions use are dropped.
 	KeepImpossible bool
 	// LiveItems are written back to the variables of the jobs that are not kept. It may be nil.
 	LiveItems LiveItems
@@ -455,6 +456,9 @@ func (p *rollbackPlanner) restorePins(ctx context.Context) error {
 			}
 		}
 	}
+	if p.request.KeepImpossible {
+		p.dropFailedPins(inUse, restored)
+	}
 	if len(restored) == 0 {
 		return nil
 	}
@@ -470,6 +474,26 @@ func (p *rollbackPlanner) restorePins(ctx context.Context) error {
 		record.Images[name] = pin
 	}
 	return nil
+}
+
+// dropFailedPins makes the next deployment look up the tags that only failed versions use, because a fixed
+// image often gets the same tag. inUse has the references of the jobs that stay.
+func (p *rollbackPlanner) dropFailedPins(inUse map[string]bool, restored map[string]project.Image) {
+	failed := map[string]bool{}
+	for id, job := range p.current {
+		for _, image := range project.JobImages(job) {
+			failed[image.Reference] = !inUse[image.Reference] && (failed[image.Reference] || !job.Stop && (p.targets[id] != nil || slices.Contains(p.plan.stops, id)))
+		}
+	}
+	for _, job := range p.targets {
+		for _, image := range project.JobImages(job) {
+			delete(failed, image.Reference)
+		}
+	}
+	maps.DeleteFunc(p.plan.record.Images, func(name string, pin project.Image) bool {
+		_, isRestored := restored[name]
+		return failed[pin.Reference] && pin.Content == "" && !isRestored
+	})
 }
 
 // restoreRoutes withdraws the routes of the services that the earlier revision lacks, so that their

@@ -188,6 +188,23 @@ func TestRollbackKeepsStoppedJobStoppedAndWarnsOfRemovedOne(t *testing.T) {
 	})
 }
 
+func TestTagOfAFailedVersionIsLookedUpAgain(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", webAndMore, ".env", "WEB=hunter1")
+		f.must(f.newRun().up())
+		before, first := f.versions(), f.registry["app"]
+		f.registry["app:2"] = "sha256:" + project.Digest([]byte("broken"))
+		f.write("compose.yaml", "services:\n  web: {image: 'app:2'}\n  worker: {image: app, command: changed}\n")
+		f.upDetached(project.Request{})
+		f.rollBack(RollbackRequest{Jobs: before, KeepImpossible: true})
+
+		f.registry["app"], f.registry["app:2"] = newDigest, newDigest
+		f.upDetached(project.Request{})
+		wantList(t, "images", []string{project.JobImages(f.job("shop-web"))[0].Reference, project.JobImages(f.job("shop-worker"))[0].Reference},
+			"app:2@"+newDigest, "app@"+first)
+	})
+}
+
 func TestRollbackKeepsPinOfStatefulJob(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
 		f.write("compose.yaml", dbOnly+"  worker: {image: app}\n")

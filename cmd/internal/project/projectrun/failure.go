@@ -209,6 +209,8 @@ func (r *run) advice(result recovery) (lines []string) {
 		fix = "Wait for a fixed image, or deploy other files"
 	case r.spec.Source == api.SourceUpload:
 		fix = "Deploy corrected files"
+	case len(result.kept) > 0: // their images stay pinned
+		fix = "Push a fix, or run " + r.commandLine("project sync", r.spec.Project, "-pull") + " if you have fixed an image under the same tag"
 	}
 	if len(result.reverted) > 0 {
 		add("Rolled back: %s.", strings.Join(result.reverted, ", "))
