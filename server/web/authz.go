@@ -277,7 +277,7 @@ func permissionDenied(p principal, c api.Capability, resource acl.Resource) erro
 
 // grantAdvice names the permission of `cluster access` that has a capability.
 func grantAdvice(c api.Capability) string {
-	return fmt.Sprintf("an administrator can add the permission %q with `cluster access update`", acl.PhraseFor(c))
+	return fmt.Sprintf("an administrator can add the permission %q to the list in `cluster access update NAME -may`", acl.PhraseFor(c))
 }
 
 // isACLFiltered reports whether the handler filters by ACL itself, so that the capability on any

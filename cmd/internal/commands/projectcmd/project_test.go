@@ -121,6 +121,13 @@ func TestCommitTextCannotForgeOutput(t *testing.T) {
 	}
 }
 
+func TestProjectWithoutServicesIsNotShownAsCurrent(t *testing.T) {
+	s := newSession(t, api.Project{Settings: &api.ProjectSettings{Images: api.ImageUpdatePolicy{Mode: api.ImagesNotify}}, ImagesCheckedAt: time.Unix(1, 0)})
+	if out, status := s.Run("project", "updates", "shop"); status != 0 || !strings.Contains(out, "no deployed services") {
+		t.Errorf("status %d\n%s", status, out)
+	}
+}
+
 func TestUncheckedImageIsNotShownAsCurrent(t *testing.T) {
 	for wantStatus, failed := range []bool{false, true} {
 		s := newSession(t, api.Project{Settings: &api.ProjectSettings{Images: api.ImageUpdatePolicy{Mode: api.ImagesNotify}}, ImagesCheckedAt: time.Unix(1, 0),

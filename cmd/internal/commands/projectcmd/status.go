@@ -340,6 +340,8 @@ func updatesCommand(app *cli.App) *cli.Command {
 		switch {
 		case s.WantsStructured():
 			err = s.PrintStructured(append([]api.ImageUpdate{}, p.Updates...))
+		case len(p.Services)+len(p.Updates)+len(p.UncheckedImages) == 0:
+			s.Out.Line("No images to check, because the project has no deployed services")
 		case len(p.Updates)+len(p.UncheckedImages) == 0:
 			s.Out.Line("No image updates; last checked %s", since(s.Out, p.ImagesCheckedAt))
 		case len(p.Updates) == 0:
