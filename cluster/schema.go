@@ -102,6 +102,7 @@ const (
 	ProblemIngressTag ProblemCode = "ingress_tag" // the name of the tag
 	ProblemAllowCaps  ProblemCode = "allow_caps"  // the name of a node that lacks default capabilities
 	ProblemAllowance  ProblemCode = "allowance"   // the permissions that nodes must allow the namespace, as JSON
+	ProblemNoEngine   ProblemCode = "no_engine"   // the name of a group that needs Docker Engine
 )
 
 // String formats the problem for display.

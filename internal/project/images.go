@@ -19,6 +19,7 @@ type ImageSource struct {
 	CanBuild    bool `json:",omitempty"`
 	AlwaysPull  bool `json:",omitempty"`
 	AlwaysBuild bool `json:",omitempty"`
+	HostNetwork bool `json:",omitempty"` // its build uses the host's network
 	// Inputs, if it is set, identifies all that the image is built from. Other inputs need a new build.
 	Inputs string `json:",omitempty"`
 	// Auth has the task's own credentials, or is nil.

@@ -36,7 +36,7 @@ type Request struct {
 	//   - An unchanged service that has failed since its deployment is not restarted. Its health matters only
 	//     to the changed jobs that depend on it.
 	Unattended bool `json:",omitempty"`
-	// MissingOptIns are those that the project of a run does not have. Volumes that need one are refused.
+	// MissingOptIns are those that the project of a run does not have. Volumes and builds that need one are refused.
 	MissingOptIns []string `json:",omitempty"`
 	// KeepStateful keeps the servers from rolling back the jobs that write to a volume; see
 	// Record.NoAutoRevert.

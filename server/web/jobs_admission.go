@@ -44,7 +44,7 @@ func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskProble
 	}
 	found.Wrong = slices.Concat(job.UnknownSignals(), found.Wrong, joblint.InvalidTemplates(job))
 	found.Odd = slices.Concat(found.Odd, joblint.MissingDrivers(sn, job), joblint.UnrunnableOptions(sn, job), joblint.MissingVolumes(sn, job),
-		joblint.MissingAllowance(sn, job), joblint.MissingDefaultCaps(sn, job),
+		joblint.MissingEngine(sn, job), joblint.MissingAllowance(sn, job), joblint.MissingDefaultCaps(sn, job),
 		joblint.LocalMultiNodeVolumes(sn, job), joblint.ReadOnlyShares(sn, job),
 		joblint.NoFailover(sn, job), joblint.MissingNetworks(sn, job), joblint.UnavailableNodePorts(sn, job), joblint.MissingUpstreams(sn, job), joblint.IneffectiveMemoryMax(sn, job), joblint.IneffectiveScaling(sn, job), h.ineffectiveCanaries(sn, job), joblint.IngressTags(sn, job))
 	if len(found.Wrong)+len(found.Later) == 0 {

@@ -35,3 +35,24 @@ func TestPlanProblemsHaveCodesAlsoWhenDecodedFromText(t *testing.T) {
 		t.Errorf("decoded problems = %#v, want %#v", got, response.Problems)
 	}
 }
+
+func TestPlanNamesAllowanceOfGroupWhoseConstraintsFail(t *testing.T) {
+	w := newTestAPI(t)
+	node := newNode(otherID, "two")
+	node.Drivers = map[string]cluster.DriverState{"docker": {Detected: true, Healthy: true}}
+	node.Attributes = map[string]string{cluster.AttributeTaskOptions: "true", "driver.docker." + cluster.AttributePrivileged: "false",
+		"driver.docker." + cluster.AttributeAllowable: "allow_privileged"}
+	if err := w.Register(t.Context(), node); err != nil {
+		t.Fatal(err)
+	}
+	for attribute, lacksEngine := range map[string]bool{"attr.driver.docker.version": true, "meta.rack": false} {
+		problems := w.plan(`{"ID": "web", "Type": "system", "TaskGroups": [{"Name": "g", "Constraints": [{"LTarget": "${` + attribute + `}", "Operand": "is_set"}],
+			"Tasks": [{"Name": "t", "Driver": "docker", "Config": {"image": "a", "privileged": true}}]}]}`).Problems
+		has := func(code cluster.ProblemCode) bool {
+			return slices.ContainsFunc(problems, func(p cluster.Problem) bool { return p.Code == code })
+		}
+		if !has(cluster.ProblemAllowance) || has(cluster.ProblemNoEngine) != lacksEngine {
+			t.Errorf("%s: problems = %v, want the allowance, and the engine: %t", attribute, problems, lacksEngine)
+		}
+	}
+}

@@ -108,7 +108,8 @@ func (p *Project) DeclaredJobs(record project.Record) (ids []string) {
 // ImageSource returns where a service's own keys say that its image comes from.
 func (p *Project) ImageSource(s types.ServiceConfig) project.ImageSource {
 	return project.ImageSource{Name: compose.ImageName(p.Name, s), Service: s.Name, CanPull: s.Image != "", CanBuild: s.Build != nil,
-		AlwaysPull: s.PullPolicy == types.PullPolicyAlways, AlwaysBuild: s.PullPolicy == types.PullPolicyBuild}
+		AlwaysPull: s.PullPolicy == types.PullPolicyAlways, AlwaysBuild: s.PullPolicy == types.PullPolicyBuild,
+		HostNetwork: s.Build != nil && s.Build.Network == cluster.NetworkHost}
 }
 
 // imageSources gives a service without a build section the source of the first one that builds its image.

@@ -30,3 +30,17 @@ func TestMissingDockerEngineIsReportedFirst(t *testing.T) {
 		}
 	})
 }
+
+func TestMissingDockerEngineOfGlobalServiceIsReported(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", `services: {web: {image: app, deploy: {mode: global}, volumes: ["/var/run/docker.sock:/var/run/docker.sock"]}}`)
+		r := f.newRun()
+		translated := &translation{Engine: r.Engine, in: r.in}
+		f.must(translated.translate(r.record))
+		j := translated.selected[0]
+		j.dryRun = &api.JobPlanResponse{Problems: cluster.Problems{{Code: cluster.ProblemNoEngine, Subject: "web"}}}
+		if problems := placementProblems(j, nil, ""); len(problems) != 1 || problems[0].Code != project.ProblemNoDockerEngine {
+			t.Errorf("problems = %+v, want only the missing engine", problems)
+		}
+	})
+}

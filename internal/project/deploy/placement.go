@@ -36,7 +36,7 @@ func (e *AllowanceError) Advice() string {
 
 // checkPlacements reports what keeps any of the jobs from running.
 func (p *planner) checkPlacements(ctx context.Context) error {
-	problems := p.volumeOptIns()
+	problems := append(p.volumeOptIns(), p.buildOptIns()...)
 	var missing containerpolicy.Allowance
 	keptPorts := p.keptPorts()
 	for _, j := range p.selected {
@@ -53,6 +53,7 @@ func (p *planner) checkPlacements(ctx context.Context) error {
 			placed.dryRun.FailedTGAllocs = nil
 		}
 		problems = append(problems, placementProblems(&placed, keptPorts, p.colocationNote(j)+p.pinNote(j))...)
+		problems = append(problems, p.externalVolumeOptIns(&placed)...)
 		for _, found := range j.dryRun.AllProblems() {
 			switch found.Code { // these concern nodes, so they are shown once
 			case cluster.ProblemAllowCaps:
@@ -83,14 +84,43 @@ func (p *planner) volumeOptIns() (problems []project.Problem) {
 			project.ChangeReplication(currentReplication(stub, v.Replication), *v.Replication, stub.RequestedCapacityMinBytes) != nil:
 			needed = api.OptInDevices
 		}
-		if slices.Contains(p.request.MissingOptIns, string(needed)) {
-			i := slices.IndexFunc(p.selected, func(j *selectedJob) bool { return slices.Contains(j.Volumes, v.Name) })
-			problem := p.selected[i].Fatal("volume %q uses a share, directory or disk of a host, which needs the opt-in %s", v.Name, needed)
-			problem.OptIn = string(needed)
-			problems = append(problems, problem)
+		user := p.selected[slices.IndexFunc(p.selected, func(j *selectedJob) bool { return slices.Contains(j.Volumes, v.Name) })]
+		problems = append(problems, p.lacksOptIn(needed, user.Fatal("volume %q uses a share, directory or disk of a host", v.Name))...)
+	}
+	return problems
+}
+
+// buildOptIns is like volumeOptIns for the builds that the plan will have.
+func (p *planner) buildOptIns() (problems []project.Problem) {
+	for _, source := range p.usedImages() {
+		if source.HostNetwork && source.NeedsBuild(p.plan.Record, p.request) {
+			problems = append(problems, p.lacksOptIn(api.OptInHostNamespaces,
+				project.Problem{Code: project.ProblemBuild, Service: source.Service, Text: "the build uses the host's network", Fatal: true})...)
 		}
 	}
 	return problems
+}
+
+// externalVolumeOptIns is like volumeOptIns for the volumes that the user has yet to create for a job.
+func (p *planner) externalVolumeOptIns(j *selectedJob) (problems []project.Problem) {
+	for _, group := range slices.Sorted(maps.Keys(j.dryRun.FailedTGAllocs)) {
+		failure := j.dryRun.FailedTGAllocs[group]
+		for _, r := range failure.Filtered() {
+			if _, exists := p.volumes[r.Volume]; r.Code == cluster.PlacementVolumeMissing && !exists && !slices.Contains(p.record.Volumes, r.Volume) {
+				problems = append(problems, p.lacksOptIn(api.OptInOtherProjects, j.Fatal("volume %q is external", r.Volume))...)
+			}
+		}
+	}
+	return problems
+}
+
+// lacksOptIn completes the problem of a setting that needs the opt-in. It returns none if the project has that.
+func (p *planner) lacksOptIn(optIn api.ProjectOptIn, problem project.Problem) []project.Problem {
+	if !slices.Contains(p.request.MissingOptIns, string(optIn)) {
+		return nil
+	}
+	problem.Text, problem.OptIn = problem.Text+", which needs the opt-in "+string(optIn), string(optIn)
+	return []project.Problem{problem}
 }
 
 // isDegraded reports whether a running workload already has pods without a node, as after the loss of the
@@ -259,13 +289,16 @@ func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) 
 			unplaceable = lists.AppendUnique(unplaceable, g.Name)
 		}
 	}
-	explained := false
+	explained, lackEngine := false, map[string]bool{}
 	for i, found := range j.dryRun.AllProblems() {
 		problem := project.Problem{Service: j.Services[0], Path: found.Path, Text: found.Text, Fatal: i < j.dryRun.Refused}
 		switch {
 		case found.Code == cluster.ProblemVariable && found.Subject == j.Variable: // Apply stores it
 			continue
 		case found.Code == cluster.ProblemAllowCaps, found.Code == cluster.ProblemAllowance: // see checkPlacements
+			continue
+		case found.Code == cluster.ProblemNoEngine && j.DockerSocket != "" && slices.Contains(unplaceable, found.Subject):
+			lackEngine[found.Subject] = true
 			continue
 		case found.Code == api.ProblemOptIn:
 			problem.OptIn = found.Subject
@@ -278,16 +311,22 @@ func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) 
 	}
 	for _, group := range unplaceable {
 		failure := j.dryRun.FailedTGAllocs[group]
-		if j.DockerSocket != "" && slices.ContainsFunc(failure.Filtered(), lacksDockerEngine) {
+		if lackEngine[group] || j.DockerSocket != "" && slices.ContainsFunc(failure.Filtered(), lacksDockerEngine) {
 			// This comes first, because allowing the socket's path does not help without the engine.
 			problems = slices.Insert(problems, 0, project.Problem{Code: project.ProblemNoDockerEngine, Service: j.DockerSocket, Fatal: true,
 				Text: "the Docker socket needs a node with Docker Engine, and no suitable node has it: " +
 					`install Docker on one and set engine = "docker" in its plugin "docker" config, or remove the mount`})
-		} else if !explained {
+		} else if !explained || failsConstraints(failure) {
 			problems = append(problems, failureProblems(j.spec, group, failure, note)...)
 		}
 	}
 	return problems
+}
+
+// failsConstraints reports whether constraints alone exclude all nodes, so that allowing options is not enough.
+func failsConstraints(failure cluster.AllocMetric) bool {
+	filtered := failure.Filtered()
+	return len(filtered) > 0 && !slices.ContainsFunc(filtered, func(r cluster.Rejection) bool { return r.Code != cluster.PlacementConstraint })
 }
 
 func lacksDockerEngine(r cluster.Rejection) bool {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -48,6 +49,8 @@ func TestPlacementProblemsAreLocated(t *testing.T) {
 			"option": {api.JobPlanResponse{FailedTGAllocs: failed(cluster.AllocMetric{}),
 				Problems: one(cluster.ProblemUnrunnable, task.Field("config").Field("privileged"), "LACK")},
 				"^true services.web.privileged: no node can run this: LACK$"},
+			"option and constraint": {api.JobPlanResponse{FailedTGAllocs: failed(filteredBy(cluster.PlacementReason{Code: cluster.PlacementConstraint})),
+				Problems: one(cluster.ProblemUnrunnable, task, "LACK")}, "LACKtrue services.web: no node can run it"},
 		} {
 			got := ""
 			j.dryRun = &c.dryRun
@@ -148,6 +151,36 @@ func TestPlanListsAllOptInsAndAllowances(t *testing.T) {
 		}
 		if _, err := planStoredJob(t.Context(), r.client, &cluster.Job{ID: "shop-db"}, false); !isDenial(err) {
 			t.Errorf("the plan of a stored job: %v, want a denial", err)
+		}
+	})
+}
+
+func filteredBy(reason cluster.PlacementReason) cluster.AllocMetric {
+	return cluster.AllocMetric{ConstraintFiltered: map[string]int{"key": 1}, PlacementReasons: map[string]cluster.PlacementReason{"key": reason}}
+}
+
+// missingVolumeClient plans each job without a node, because the volume media is missing.
+type missingVolumeClient struct{ *fakeClient }
+
+func (missingVolumeClient) PlanJob(context.Context, *cluster.Job, bool) (*api.JobPlanResponse, error) {
+	return &api.JobPlanResponse{FailedTGAllocs: map[string]cluster.AllocMetric{
+		"web": filteredBy(cluster.PlacementReason{Code: cluster.PlacementVolumeMissing, Volume: "media"})}}, nil
+}
+
+func TestPlanListsOptInsOfBuildsAndExternalVolumes(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", "services: {web: {build: {context: ., network: host}, volumes: ['media:/a']}}\nvolumes: {media: {external: true}}")
+		for _, missing := range [][]string{{"host_namespaces", "other_projects"}, nil} {
+			r := f.newRun()
+			r.client = missingVolumeClient{r.connection}
+			_, err := r.plan(project.Request{Unattended: true, MissingOptIns: missing})
+			var optIns []string
+			for _, p := range wantError[*project.InvalidError](t, err).Problems {
+				optIns = append(optIns, strings.Fields(p.OptIn)...)
+			}
+			if !slices.Equal(optIns, missing) {
+				t.Errorf("opt-ins = %q, want %q: %v", optIns, missing, err)
+			}
 		}
 	})
 }
