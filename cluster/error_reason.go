@@ -19,6 +19,7 @@ const (
 	ErrorUnlimitedMemory  ErrorReason = "unlimited_memory"   // a quota requires a memory limit that a task lacks
 	ErrorUnknownRoute     ErrorReason = "unknown_route"      // the agent's version lacks the route
 	ErrorBackupInProgress ErrorReason = "backup_in_progress" // the volume is being backed up
+	ErrorOptInRequired    ErrorReason = "opt_in_required"    // the project of a run lacks an opt-in
 
 	ErrorConfirmationRequired ErrorReason = "confirmation_required" // the request has a risk, and must be forced
 )

@@ -98,7 +98,7 @@ func (s *Scope) require(needs ...need) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return cluster.Errorf(cluster.CodeForbidden, "Permission denied: %s, which needs an operator's opt-in: allow it in the web UI, or with `%s -allow %s`",
+	return cluster.ErrorOptInRequired.Errorf(cluster.CodeForbidden, "Permission denied: %s, which needs an operator's opt-in: allow it in the web UI, or with `%s -allow %s`",
 		strings.Join(reasons, ", and "), s.Command("update"), strings.Join(missing, ","))
 }
 

@@ -50,6 +50,8 @@ type Deployer struct {
 	CheckTasks  func(*cluster.Job) (invalid, warnings cluster.Problems)
 	// OnEvent gets the events of the engine, in which a service is a job ID. It must be set.
 	OnEvent func(namespace string, event deploy.Event)
+
+	skipsForeign bool // see Store
 }
 
 func (d *Deployer) engineConfig(n *Namespace) deploy.Config {
@@ -147,6 +149,7 @@ func (n *Namespace) HasVolume(name string) bool { return n.source.Cluster.Volume
 // what it has read.
 func (d *Deployer) open(ctx context.Context, name string) (n *Namespace, stored []*kube.Object, err error) {
 	n = &Namespace{Name: name, store: NewStore(d.Client, name), source: kube.Source{Namespace: name}}
+	n.store.skipsForeign = d.skipsForeign
 	if _, _, err = d.Client.Namespace(ctx, name, api.Query{}); cluster.CodeOf(err) == cluster.CodeNotFound {
 		n.Missing, n.source.Cluster.LacksNamespace = true, true
 		return n, nil, nil

@@ -49,6 +49,23 @@ func (p *Plan) HasChanges() bool {
 // Plan compares manifests with the cluster. It writes nothing but namespaces. The error is usually an
 // *InvalidError.
 func (d *Deployer) Plan(ctx context.Context, r Request) (*Plan, error) {
+	plan, err := d.plan(ctx, r)
+	if !errors.As(err, new(foreignObjectError)) {
+		return plan, err
+	}
+	// A plan without the foreign objects finds the other opt-ins and the allowances, whose advice is not
+	// fatal. Its other problems can result from the missing objects.
+	problems := []project.Problem{{Text: err.Error(), OptIn: string(api.OptInOtherProjects), Fatal: true}}
+	trial := *d
+	trial.skipsForeign, trial.OnEvent = true, func(string, deploy.Event) {}
+	_, err = trial.plan(ctx, r)
+	if found, is := errors.AsType[*InvalidError](err); is {
+		problems = append(problems, slices.DeleteFunc(found.Problems, func(p project.Problem) bool { return p.Fatal && p.OptIn == "" })...)
+	}
+	return nil, invalid(problems)
+}
+
+func (d *Deployer) plan(ctx context.Context, r Request) (*Plan, error) {
 	plan := &Plan{jobs: r.Jobs}
 	fatal := d.report("", r.Problems, false, r.Accept)
 	if err := d.checkServers(ctx); err != nil {

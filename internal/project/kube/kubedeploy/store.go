@@ -56,7 +56,15 @@ type Store struct {
 	writer    variableWriter // client, fenced while the namespace is locked
 	namespace string
 	read      map[kube.Ref]stored
+
+	skipsForeign bool // List leaves out the objects for which it would return a foreignObjectError
 }
+
+// foreignObjectError means that a project's run lacks the opt-in to read another project's object.
+type foreignObjectError struct{ error }
+
+// Unwrap returns the denial.
+func (e foreignObjectError) Unwrap() error { return e.error }
 
 // stored is an object as it was read or written.
 type stored struct {
@@ -66,7 +74,7 @@ type stored struct {
 
 // NewStore returns a store that has not read anything yet.
 func NewStore(client Variables, namespace string) *Store {
-	return &Store{client, client, namespace, map[kube.Ref]stored{}}
+	return &Store{client: client, writer: client, namespace: namespace, read: map[kube.Ref]stored{}}
 }
 
 func refHash(ref kube.Ref) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(ref.String())))[:24] }
@@ -127,6 +135,12 @@ func (s *Store) List(ctx context.Context, kinds ...kube.Kind) (objects []*kube.O
 		o, err := s.load(ctx, kind, entry.Path)
 		if o == nil && err == nil { // another command has just deleted it
 			continue
+		}
+		if cluster.ReasonOf(err) == cluster.ErrorOptInRequired {
+			if s.skipsForeign {
+				continue
+			}
+			return nil, foreignObjectError{err}
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read the object in variable %s: %w", entry.Path, err)
