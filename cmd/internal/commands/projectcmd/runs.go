@@ -247,12 +247,18 @@ func (s *session) printPlan(plan []api.PlanStep, diffs bool) {
 func failureText(run *api.ProjectRun) string {
 	lines := []string{cmp.Or(run.Message, string(run.State))}
 	if d := run.Detail; d != nil {
+		if run.State == api.RunRejected && d.Error != "" { // it has the problem that the message quotes
+			lines = nil
+			if n := len(slices.DeleteFunc(slices.Clone(d.Problems), func(p api.SourceProblem) bool { return !p.Fatal })); n > 1 {
+				lines = []string{fmt.Sprintf("%d problems:", n)}
+			}
+		}
 		for _, p := range d.Problems {
 			if p.Fatal && !strings.Contains(d.Error, p.Text) {
 				lines = append(lines, "  "+describeProblem(p))
 			}
 		}
-		if d.Error != "" && d.Error != run.Message {
+		if d.Error != "" && !slices.Contains(lines, d.Error) {
 			lines = append(lines, d.Error)
 		}
 	}
