@@ -40,6 +40,9 @@ type Options struct {
 	// Stored has the items of a project's variable, and requires Dir. Its values override Environ and
 	// .env, and its files replace the local ones; see IsFileItem. Only Load reads it.
 	Stored map[string]string
+	// SkipUnset leaves out the values that need an unset variable, and requires Stored. The result only
+	// serves to find the other problems of a project that fails with an *UnsetError.
+	SkipUnset bool
 }
 
 // Project is a loaded project, with its paths in the form that package compose requires.
@@ -49,6 +52,7 @@ type Project struct {
 	Warnings []string
 	Problems []compose.Problem // of single services, which must not be deployed
 	Missing  []MissingFile     // each is also a problem of the services that use it
+	Skipped  []string          // the keys with such values, such as services.web.ports; see Options.SkipUnset
 	sources  *sources
 	resolved *types.Project    // with absolute paths, and without the services of hooks
 	hooks    map[string]string // the service that has the pre_start hook, by the hook's own service
@@ -56,6 +60,7 @@ type Project struct {
 	envFiles     map[string][]types.EnvFile // by service
 	encryptedEnv string                     // see encryptedEnvFile
 	stored       *storedItems
+	copies       fileCopies
 	storedMounts map[string]string // see compose.Input
 }
 
@@ -134,7 +139,12 @@ func (p *Project) loadServices(ctx context.Context, o Options, more ...cli.Proje
 		return err
 	}
 	p.encryptedEnv = encryptedEnvFile(options)
-	if p.Project, err = options.LoadProject(ctx); err != nil && p.encryptedEnv != "" {
+	if p.stored != nil && o.Stored != nil {
+		if err := p.copyFiles(options, o.SkipUnset); err != nil {
+			return err
+		}
+	}
+	if p.Project, err = p.copies.load(ctx, options); err != nil && p.encryptedEnv != "" {
 		return errors.New(encryptedText(p.encryptedEnv))
 	} else if err != nil {
 		return p.sources.explainUnset(err, options.Environment)
@@ -150,6 +160,7 @@ func (p *Project) loadServices(ctx context.Context, o Options, more ...cli.Proje
 
 func (p *Project) load(ctx context.Context, o Options) error {
 	p.stored = newStoredItems(o)
+	defer p.copies.remove()
 	o, err := p.withStoredEnvironment(o)
 	if err != nil {
 		return err
@@ -160,6 +171,7 @@ func (p *Project) load(ctx context.Context, o Options) error {
 	p.Literals = p.sources.literals()
 	p.stored.dir = p.WorkingDir
 	p.useStoredEnvFiles()
+	p.useStoredLabelFiles()
 	p.readServiceFiles(p.ServiceNames())
 
 	// The paths as they are written. $PWD is the customary way to write a relative one.
@@ -170,7 +182,7 @@ func (p *Project) load(ctx context.Context, o Options) error {
 	if workdir, _ := os.Getwd(); options.Environment["PWD"] == workdir || o.Dir != "" && options.Environment["PWD"] == o.Dir {
 		options.Environment["PWD"] = "."
 	}
-	written, err := options.LoadProject(ctx)
+	written, err := p.copies.load(ctx, options)
 	if err != nil {
 		return err
 	}

@@ -40,6 +40,8 @@ type document struct {
 type sources struct {
 	merged []document
 	byFile map[string][]document
+	// environments has the variables that each file sees, if the project has stored items.
+	environments map[string]types.Mapping
 }
 
 // readSources reads the files, and those that they refer to by a path without variables.

@@ -20,12 +20,13 @@ import (
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/projectdir"
+	"github.com/cluster/cluster/jobspec/compose"
 )
 
 // IsFileItem reports whether an item of Options.Stored is a file. Its key is then the file's path.
 func IsFileItem(key string) bool { return strings.HasPrefix(key, ".") || strings.Contains(key, "/") }
 
-// MissingFile is an env_file, secret or config of an enabled service that neither exists nor is stored.
+// MissingFile is an env_file, label_file, secret or config in use that neither exists nor is stored.
 type MissingFile struct {
 	Path string   // absolute
 	Key  []string // where the Compose files name it
@@ -156,6 +157,51 @@ func (p *Project) storedEnvParser(file types.EnvFile) dotenv.Parser {
 	}
 }
 
+// useStoredLabelFiles gives the enabled services the labels of their stored files.
+func (p *Project) useStoredLabelFiles() {
+	for _, name := range p.ServiceNames() {
+		s := p.Services[name]
+		err := p.mergeLabelFiles(name, &s.ContainerSpec)
+		for i := range s.PreStart {
+			err = cmp.Or(err, p.mergeLabelFiles(name, &s.PreStart[i].ContainerSpec))
+		}
+		if p.Services[name] = s; err != nil {
+			p.Problems = append(p.Problems, compose.Problem{Key: []string{"services", name, "label_file"}, Text: err.Error(), Fatal: true})
+		}
+	}
+}
+
+// mergeLabelFiles reads all of a container's label files if one is stored, because later ones take
+// precedence. The local ones stay listed, and readServiceFiles reports their errors.
+func (p *Project) mergeLabelFiles(service string, spec *types.ContainerSpec) error {
+	labels, local := types.Mapping{}, []string(nil)
+	for _, file := range spec.LabelFiles {
+		if p.stored.find(file) != "" {
+			continue
+		}
+		if local = append(local, file); p.stored.isMissing(file) {
+			p.addMissing(file, "services", service, "label_file")
+		}
+	}
+	if len(local) == len(spec.LabelFiles) {
+		return nil
+	}
+	all := spec.LabelFiles
+	spec.LabelFiles = local
+	for _, file := range all {
+		own := map[string]string{}
+		if key := p.stored.find(file); key == "" {
+			own, _ = dotenv.ReadFile(file, labels.Resolve)
+		} else if err := p.parseStored(key, "", own, labels.Resolve); err != nil {
+			return err
+		}
+		maps.Copy(labels, own)
+	}
+	maps.Copy(labels, spec.Labels)
+	spec.Labels = types.Labels(labels)
+	return nil
+}
+
 // useStoredFiles gives the enabled services the stored files that they mount. Those reach a task through
 // its job's variable, like secrets from the environment.
 func (p *Project) useStoredFiles() {
@@ -189,7 +235,7 @@ func (p *Project) useStoredFiles() {
 	}
 	for _, key := range slices.Sorted(maps.Keys(p.stored.items)) {
 		if IsFileItem(key) && !p.stored.used[key] {
-			p.Warnings = append(p.Warnings, "the stored file "+key+" is not used: name it by the path that an env_file, secret, config or "+
+			p.Warnings = append(p.Warnings, "the stored file "+key+" is not used: name it by the path that an env_file, label_file, secret, config or "+
 				"bind mount has, relative to the project's directory, or delete the item")
 		}
 	}

@@ -13,29 +13,53 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
+// UnsetError means that a project cannot be loaded, and that it uses variables that are not set. They
+// need not be the cause.
+type UnsetError struct {
+	Cause     error
+	Variables string // names them, with their positions and the remedy
+}
+
+func (e *UnsetError) Error() string { return e.Cause.Error() + "\n" + e.Variables }
+
+// Unwrap returns the cause.
+func (e *UnsetError) Unwrap() error { return e.Cause }
+
 // unsetUse is a value that needs a variable that is not set.
 type unsetUse struct {
 	name, position string
 	result         string // the value after interpolation
 }
 
-// unsetUses returns the uses of variables that have neither a value nor a default.
+// unsetNames returns the variables in a value that have neither a value nor a default.
+func unsetNames(n *yaml.Node, environment types.Mapping) (names []string) {
+	if n.Kind != yaml.ScalarNode || !strings.Contains(n.Value, "$") {
+		return nil
+	}
+	variables := template.ExtractVariables(map[string]any{"": n.Value}, template.DefaultPattern)
+	for _, name := range slices.Sorted(maps.Keys(variables)) {
+		optional := slices.ContainsFunc([]string{":-", "-", ":+", "+"}, func(operator string) bool { return strings.Contains(n.Value, "${"+name+operator) })
+		if value, set := environment[name]; !optional && (!set || value == "" && strings.Contains(n.Value, "${"+name+":?")) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// unsetUses returns the uses of such variables in all files.
 func (s *sources) unsetUses(environment types.Mapping) (uses []unsetUse) {
 	var walk func(file string, n *yaml.Node)
 	walk = func(file string, n *yaml.Node) {
 		for _, item := range n.Content {
 			walk(file, item)
 		}
-		if n.Kind != yaml.ScalarNode || !strings.Contains(n.Value, "$") {
-			return
+		environment := environment
+		if own, included := s.environments[file]; included {
+			environment = own
 		}
-		result, _ := template.SubstituteWithOptions(n.Value, environment.Resolve, template.WithoutLogging) // "" if one is required
-		variables := template.ExtractVariables(map[string]any{"": n.Value}, template.DefaultPattern)
-		for _, name := range slices.Sorted(maps.Keys(variables)) {
-			optional := slices.ContainsFunc([]string{":-", "-", ":+", "+"}, func(operator string) bool { return strings.Contains(n.Value, "${"+name+operator) })
-			if value, set := environment[name]; !optional && (!set || value == "" && strings.Contains(n.Value, "${"+name+":?")) {
-				uses = append(uses, unsetUse{name, fmt.Sprintf("%s:%d", displayName(file), n.Line), result})
-			}
+		for _, name := range unsetNames(n, environment) {
+			result, _ := template.SubstituteWithOptions(n.Value, environment.Resolve, template.WithoutLogging) // "" if one is required
+			uses = append(uses, unsetUse{name, fmt.Sprintf("%s:%d", displayName(file), n.Line), result})
 		}
 	}
 	for _, file := range slices.Sorted(maps.Keys(s.byFile)) {
@@ -64,5 +88,36 @@ func (s *sources) explainUnset(err error, environment types.Mapping) error {
 			names, places = append(names, u.name), append(places, u.name+" ("+u.position+")")
 		}
 	}
-	return fmt.Errorf("%w\nunset variables: %s: for each, set it in .env or the environment", err, strings.Join(places, ", "))
+	return &UnsetError{err, "unset variables: " + strings.Join(places, ", ") + ": for each, set it in .env or the environment"}
+}
+
+// skipUnset removes the values that need an unset variable from the node at a key, and adds their keys
+// to Skipped. It reports whether the node itself must go, as a list item does if a part of it must.
+// The node must have no aliases.
+func (p *Project) skipUnset(n *yaml.Node, key []string, inList bool, environment types.Mapping) (skip bool) {
+	if n.Kind == yaml.ScalarNode {
+		if skip = len(unsetNames(n, environment)) > 0; skip {
+			p.Skipped = append(p.Skipped, strings.Join(key[:min(len(key), 3)], "."))
+		}
+		return skip
+	}
+	if n.Kind == yaml.SequenceNode {
+		n.Content = slices.DeleteFunc(n.Content, func(item *yaml.Node) bool { return p.skipUnset(item, key, true, environment) })
+		return false
+	}
+	var kept []*yaml.Node
+	for pair := range slices.Chunk(n.Content, 2) {
+		switch name := pair[0].Value; {
+		case !p.skipUnset(pair[1], append(slices.Clone(key), name), inList, environment):
+			kept = append(kept, pair...)
+		case name == "image": // a service needs one
+			kept = append(kept, pair[0], scalar("unset"))
+		case name == "file" && len(key) == 2: // and a secret or config needs a source
+			kept = append(kept, scalar("environment"), scalar("PWD"))
+		default:
+			skip = inList
+		}
+	}
+	n.Content = kept
+	return skip
 }

@@ -4,6 +4,7 @@ package projectrun
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -32,24 +33,9 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 		o.Dir = filepath.Dir(o.Files[0])
 	}
 	o.Environ, o.Stored = []string{"PWD=" + o.Dir}, r.values
-	loaded, err := composefile.Load(ctx, o)
+	loaded, blockers, err := r.loadCompose(ctx, o, files)
 	if err != nil {
 		return nil, err
-	}
-	missing := r.missingFiles(loaded, files)
-	if len(missing) > 0 { // with empty files, the plan finds what else must change
-		o.Stored = maps.Clone(o.Stored)
-		for _, file := range loaded.Missing {
-			o.Stored[file.Path] = ""
-		}
-		if loaded, err = composefile.Load(ctx, o); err != nil {
-			return nil, &project.InvalidError{Project: r.spec.Project, Problems: append(missing, problemsOf(err)...)}
-		}
-	}
-	if profiles := loaded.AllServices().GetProfiles(); len(loaded.Services) == 0 && len(profiles) > 0 {
-		slices.Sort(profiles)
-		return nil, fmt.Errorf("the files define no enabled service, so nothing was changed or pruned: activate one of the profiles %s, as with %s",
-			strings.Join(profiles, ", "), r.commandLine("project update", r.spec.Project, "-profile", cluster.ShellWord(profiles[0])))
 	}
 	warn := func(text string) { r.reporter.addProblem(parseProblem(text, false)) }
 	for _, text := range loaded.Warnings {
@@ -63,20 +49,57 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 	local := &projectdir.Files{Dir: loaded.WorkingDir, Checkout: true}
 	source := &composeSource{Translator: &composefile.Translator{Project: loaded, Files: local, Namespace: r.spec.Namespace}, inputs: map[string]string{}}
 	if problems := source.inspect(ctx, files); len(problems) > 0 {
-		return nil, &project.InvalidError{Project: r.spec.Project, Problems: append(missing, problems...)}
+		return nil, &project.InvalidError{Project: r.spec.Project, Problems: append(blockers, withoutSkipped(problems, loaded.Skipped)...)}
 	}
 	uploader := projectcli.Uploader{Context: r.command, Client: r.client, Namespace: r.spec.Namespace}
 	builder := uploader.NewBuilder(loaded, warn)
 	builder.Choice, builder.Pull = "cluster", r.spec.Pull
-	return &services{run: r, builder: builder, missing: missing,
+	return &services{run: r, builder: builder, blockers: blockers, skipped: loaded.Skipped,
 		in: deploy.Input{Source: source, Files: local, Uploader: uploader, Builder: builder, CheckTasks: projectcli.TaskChecker(r.command)}}, nil
 }
 
-// missingFiles returns one problem for all files that are neither in the source nor stored, or none.
-func (r *run) missingFiles(p *composefile.Project, files *sourceFiles) []project.Problem {
-	if len(p.Missing) == 0 {
-		return nil
+// loadCompose loads a project. blockers are its problems that would hide others: unset variables, an
+// inactive profile and missing files. It works around them, so that a plan finds what else must change.
+func (r *run) loadCompose(ctx context.Context, o composefile.Options, files *sourceFiles) (_ *composefile.Project, blockers []project.Problem, _ error) {
+	for hasEmptyFiles, profiles := false, o.Profiles; ; {
+		loaded, err := composefile.Load(ctx, o)
+		switch unset := errors.As(err, new(*composefile.UnsetError)); {
+		case unset && !o.SkipUnset:
+			blockers, o.SkipUnset = append(blockers, problemsOf(err)...), true
+		case err != nil && len(blockers) == 0:
+			return nil, nil, err
+		case err != nil:
+			if !o.SkipUnset { // otherwise it can result from the skipped values
+				blockers = append(blockers, problemsOf(err)...)
+			}
+			return nil, nil, &project.InvalidError{Project: r.spec.Project, Problems: blockers}
+		case len(loaded.Services) == 0 && len(loaded.DisabledServices) > 0 && len(o.Profiles) == len(profiles):
+			all := slices.Sorted(slices.Values(loaded.AllServices().GetProfiles()))
+			blockers = append(blockers, project.Problem{Fatal: true, Text: fmt.Sprintf("the files define no enabled service, so nothing was changed or pruned: "+
+				"activate one of the profiles %s, as with %s", strings.Join(all, ", "), r.commandLine("project update", r.spec.Project, "-profile", cluster.ShellWord(all[0])))})
+			o.Profiles = append(slices.Clone(profiles), all[0])
+		case len(loaded.Missing) > 0 && !hasEmptyFiles:
+			blockers, o.Stored, hasEmptyFiles = append(blockers, r.missingFiles(loaded, files)), maps.Clone(o.Stored), true
+			for _, file := range loaded.Missing {
+				o.Stored[file.Path] = ""
+			}
+		default:
+			return loaded, blockers, nil
+		}
 	}
+}
+
+// withoutSkipped removes the problems that the lack of skipped values can have caused; see
+// composefile.Project.Skipped.
+func withoutSkipped(problems []project.Problem, skipped []string) []project.Problem {
+	return slices.DeleteFunc(problems, func(p project.Problem) bool {
+		return p.OptIn == "" && p.Code != project.ProblemNoDockerEngine &&
+			slices.ContainsFunc(skipped, func(key string) bool { return strings.HasPrefix(p.Key+".", key+".") })
+	})
+}
+
+// missingFiles returns one problem for all files that are neither in the source nor stored.
+func (r *run) missingFiles(p *composefile.Project, files *sourceFiles) project.Problem {
 	var names []string
 	args := []string{"-merge", "-raw", api.ProjectVariablePath(r.spec.Project)}
 	for _, file := range p.Missing {
@@ -86,9 +109,9 @@ func (r *run) missingFiles(p *composefile.Project, files *sourceFiles) []project
 		}
 		names, args = append(names, name), append(args, cluster.ShellWord(name)+"=@"+cluster.ShellWord(name))
 	}
-	return []project.Problem{{Position: p.Locate(p.Missing[0].Key), Fatal: true,
+	return project.Problem{Position: p.Locate(p.Missing[0].Key), Fatal: true,
 		Text: fmt.Sprintf("the project's source lacks %s: on a host that has the files, run this in the Compose file's directory to store them: %s",
-			strings.Join(names, ", "), r.commandLine("var put", args...))}}
+			strings.Join(names, ", "), r.commandLine("var put", args...))}
 }
 
 // composeSource is a Compose project whose images are built when their inputs change.

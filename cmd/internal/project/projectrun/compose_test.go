@@ -2,6 +2,7 @@ package projectrun
 
 import (
 	"encoding/json"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -22,12 +23,72 @@ secrets: {key: {file: /srv/absent/key}, unused: {file: unused}}
 configs: {app: {file: app.conf}}`)
 }
 
+// expectProblems checks all fatal problems of a sync, each by a part of its line.
+func expectProblems(t *testing.T, want []string, files ...string) {
+	t.Helper()
+	r := newTestRun(t, writeSource(t, files...), api.ProjectRunSpec{Kind: api.RunSync})
+	r.execute(t.Context())
+	report := r.reporter.snapshot()
+	if lines := strings.Split(report.Detail.Error, "\n"); report.State != api.RunRejected || report.Awaits != "" || !slices.EqualFunc(lines, want, strings.Contains) ||
+		strings.Contains(report.Message, "project unset") {
+		t.Errorf("state %s, awaits %q: %s\n%s\nwant a final rejection with %q", report.State, report.Awaits, report.Message, report.Detail.Error, want)
+	}
+}
+
 func TestUnsetVariablesAreNamedWithTheirLines(t *testing.T) {
-	expectRejected(t, "app/compose.yaml:5: invalid spec: :/data: empty section between colons, because the variable DATA is not set…"+
-		"unset variables: NAME (app/compose.yaml:4), DATA (app/compose.yaml:5): for each, add it to the project's values",
-		"app/compose.yaml", web+"    hostname: $NAME${TAG}${OPTIONAL:-}$$ESCAPED\n    volumes: ['${DATA}:/data']\n")
-	expectRejected(t, "…unset variables: A (app/compose.yaml:4), B (app/compose.yaml:5)",
-		"app/compose.yaml", web+"    hostname: ${A:?}\n    user: ${B?}\n")
+	expectProblems(t, []string{"compose.yaml:5: invalid spec: :/data: empty section between colons, because the variable DATA is not set",
+		"unset variables: NAME (compose.yaml:4), DATA (compose.yaml:5): for each, add it to the project's values"},
+		"compose.yaml", web+"    hostname: $NAME${TAG}${OPTIONAL:-}$$ESCAPED\n    volumes: ['${DATA}:/data']\n")
+	expectProblems(t, []string{`undefined service "db"`, "unset variables: A (compose.yaml:4):"}, "compose.yaml", web+"    hostname: $A\n    depends_on: [db]\n")
+	expectProblems(t, []string{"required variable B", "unset variables: B (db/compose.yaml:1):"}, "compose.yaml", web+"include: [db/compose.yaml]",
+		"db/compose.yaml", "services: {db: {image: '${A:?}', user: '${B?}'}}", "db/.env", "A=app")
+}
+
+func TestUnsetVariablesDoNotHideOtherProblems(t *testing.T) {
+	expectProblems(t, []string{"required variable A", "unset variables: A (compose.yaml:1):", "lacks ./db/db.env, ./web.env, ./key:", "~/data is in a user's home directory"},
+		"compose.yaml", `x-common: &common {user: &user "$A", env_file: web.env}
+include: [db/compose.yaml]
+services:
+  web: {<<: *common, image: "app:$A", hostname: *user, secrets: [key, other], volumes: ["$A:/a", {type: bind, source: $A, target: /b}]}
+  cache: {image: app, mem_limit: "${A:?}", ports: ["$A:$A"], volumes: ["~/data:/a"]}
+secrets: {key: {file: key}, other: {file: $A}}`, "db/compose.yaml", "services: {db: {image: app, env_file: [db.env, $A]}}")
+}
+
+func TestInactiveProfileDoesNotHideOtherProblems(t *testing.T) {
+	expectProblems(t, []string{"-profile tools", "lacks ./web.env"}, "compose.yaml", web+"    profiles: [tools]\n    env_file: web.env")
+}
+
+func TestMissingLabelAndIncludeFilesAreListed(t *testing.T) {
+	expectProblems(t, []string{"compose.yaml:5: the project's source lacks ./db.env, ./web.labels:"},
+		"compose.yaml", web+"    label_file: web.labels\ninclude: [{path: db.yaml, env_file: db.env}]", "db.yaml", "services: {db: {image: app}}")
+	expectProblems(t, []string{"required variable A", "unset variables: A", "lacks ./db.env:"},
+		"compose.yaml", "include: [{path: db.yaml, env_file: db.env}]", "db.yaml", "services: {db: {image: '${A:?}'}}")
+}
+
+func TestStoredLabelFilesReachOnlyTheirServices(t *testing.T) {
+	_, b := openStored(t, map[string]string{"./web.labels": "a=of-web\nb=lost\nc=lost\nd=${first}-too", "./db.labels": "a=of-db"},
+		"first.labels", "first=of-first\na=lost", "last.labels", "b=of-last", "db.labels", "z=committed",
+		"compose.yaml", web+"    label_file: [first.labels, web.labels, last.labels]\n    labels: {c: written}\n  db: {image: app, label_file: db.labels}\n  api: {image: app}")
+	expectItems(t, b, map[string]string{"shop-web": "of-first of-first-too of-last of-web", "shop-db": "of-db"})
+}
+
+func TestStoredEnvFilesReachOnlyTheirIncludes(t *testing.T) {
+	service := func(name string) string {
+		return "services: {" + name + ": {image: app, environment: [A, 'B=${B:-}']}}\n"
+	}
+	temp := t.TempDir()
+	t.Setenv("TMPDIR", temp)
+	r, b := openStored(t, map[string]string{"db/.env": "A='of-$db\"'", "./api.env": "A=of-api\nB=${B}-too", "api/cache/.env": "A=lost\nB=lost", "jobs/mail/.env": "B=of-mail"},
+		"compose.yaml", service("web")+"include: [db/compose.yaml, {path: api/compose.yaml, env_file: [first.env, api.env]}, jobs/compose.yaml]",
+		"first.env", "B=of-first", "db/compose.yaml", service("db"), "db/.env", "B=committed",
+		"api/compose.yaml", service("api")+"include: [cache/compose.yaml]", "api/cache/compose.yaml", service("cache"),
+		"jobs/compose.yaml", "include: [{path: mail/compose.yaml}]\nservices: {jobs: {extends: {file: base.yaml, service: base}, volumes: ['./data:/data']}}",
+		"jobs/base.yaml", service("base"), "jobs/.env", "A=of-jobs", "jobs/mail/compose.yaml", service("mail"))
+	expectItems(t, b, map[string]string{"shop-db": `of-$db"`, "shop-api": "of-api of-first-too", "shop-cache": "of-api of-first-too",
+		"shop-jobs": "of-jobs", "shop-mail": "of-jobs of-mail"})
+	if left, _ := os.ReadDir(temp); len(left) > 0 || !slices.Equal(b.BindSources, []string{"jobs/data"}) || len(r.reporter.snapshot().Detail.Problems) > 0 {
+		t.Errorf("temporary files = %v, mounts = %q, problems = %v; want only the mount jobs/data", left, b.BindSources, r.reporter.snapshot().Detail.Problems)
+	}
 }
 
 // openStored loads a project whose variable has the items, besides those of newTestRun.

@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/project/imagebuild"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/internal/timeutil"
@@ -39,6 +40,9 @@ func problemsOf(err error) []project.Problem {
 	if build, is := asBuildError(err); is {
 		build.Problem.Fatal = true
 		return []project.Problem{build.Problem}
+	}
+	if unset, is := errors.AsType[*composefile.UnsetError](err); is {
+		return append(problemsOf(unset.Cause), project.Problem{Text: unset.Variables, Fatal: true})
 	}
 	if errors.Is(err, deploy.ErrNoServices) {
 		return []project.Problem{{Text: "the files define no enabled service, so nothing was changed or pruned: add one, or activate a profile", Fatal: true}}

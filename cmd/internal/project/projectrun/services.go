@@ -23,11 +23,12 @@ import (
 // services implements deployment.
 type services struct {
 	*run
-	in      deploy.Input
-	builder *imagebuild.ComposeBuilder // nil for job files
-	missing []project.Problem          // of files for which in has empty ones, so it must not be deployed
-	planned *project.Plan
-	outline *outline
+	in       deploy.Input
+	builder  *imagebuild.ComposeBuilder // nil for job files
+	blockers []project.Problem          // see loadCompose; with any, in must not be deployed
+	skipped  []string                   // see withoutSkipped
+	planned  *project.Plan
+	outline  *outline
 }
 
 func (r *run) openJobs(files *sourceFiles) (deployment, error) {
@@ -40,13 +41,17 @@ func (s *services) plan(ctx context.Context) (_ *outline, err error) {
 	request := s.request()
 	request.Origin, request.RemoveOrphans = s.origin(), s.spec.Settings.Prune
 	s.planned, err = s.engine.Plan(ctx, s.in, request)
-	if len(s.missing) > 0 {
+	if len(s.blockers) > 0 {
 		s.inputs.invalid = true
 		if invalid, is := errors.AsType[*project.InvalidError](err); is {
-			invalid.Problems = slices.Concat(s.missing, invalid.Problems)
+			// Those of placements stay, because leaving values out asks no more of nodes.
+			if !errors.As(err, new(*deploy.AllowanceError)) {
+				invalid.Problems = withoutSkipped(invalid.Problems, s.skipped)
+			}
+			invalid.Problems = slices.Concat(s.blockers, invalid.Problems)
 			return nil, err
 		}
-		return nil, &project.InvalidError{Project: s.spec.Project, Problems: s.missing}
+		return nil, &project.InvalidError{Project: s.spec.Project, Problems: s.blockers}
 	}
 	if err != nil {
 		return nil, err
