@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/hclsyntax"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -27,6 +28,7 @@ type Diagnostic struct {
 	Line, Column int    // 1-based
 	Text         string // the full message, without the location
 	Source       string // the source line; "" if unknown
+	Cause        error  `json:"-"` // of a failed function call, and not redacted; may be nil
 
 	where string // the formatted location: file:line,column-column
 }
@@ -101,6 +103,9 @@ func (p *parser) diagnostic(diag *hcl.Diagnostic) Diagnostic {
 	}
 	one := Diagnostic{File: p.config.File.Name, Line: 1, Column: 1, Text: truncate(p.redactEnvironment(text), 2000)}
 	one.where = one.File
+	if call, failed := hcl.DiagnosticExtra[hclsyntax.FunctionCallDiagExtra](diag); failed {
+		one.Cause = call.FunctionCallError()
+	}
 	if diag.Subject != nil {
 		at := *diag.Subject
 		one.File, one.Line, one.Column, one.where = at.Filename, at.Start.Line, at.Start.Column, at.String()

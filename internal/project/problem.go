@@ -3,7 +3,9 @@
 package project
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 
@@ -19,10 +21,20 @@ type Problem struct {
 	Fatal   bool `json:",omitempty"` // the service must not run like this
 	// OptIn is the opt-in that a project's run lacks for this, or "".
 	OptIn string `json:",omitempty"`
+	// Unreadable is the UnreadablePath of the problem's cause.
+	Unreadable string `json:"-"`
 
 	// The Source sets these.
 	Position string `json:",omitempty"` // FILE:LINE
 	Key      string `json:",omitempty"` // such as services.web.ports
+}
+
+// UnreadablePath returns the path that an error has found no permission to read, or "".
+func UnreadablePath(err error) string {
+	if failed, is := errors.AsType[*fs.PathError](err); is && errors.Is(failed, fs.ErrPermission) {
+		return failed.Path
+	}
+	return ""
 }
 
 // ProblemCode identifies the problems that a Source may locate or word in its own way. Others have none.

@@ -223,7 +223,7 @@ func (b *jobBuilder) shipFiles() {
 	}
 	hash, err := b.Files.Hash(b.job.Files)
 	if err != nil {
-		b.fail(serviceKey(b.owner.Name, "volumes"), "ship the read-only files: %v", err)
+		b.fail(serviceKey(b.owner.Name, "volumes"), "ship the read-only files: %w", err)
 	}
 	b.job.FilesImage = "compose-files/" + dnsLabel(JobID(b.Project.Name, b.owner.Name)) + ":" + hash[:min(len(hash), 16)]
 	for _, task := range slices.Compact(b.shipsTo) {

@@ -3,6 +3,7 @@
 package compose
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -16,6 +17,7 @@ type Problem struct {
 	Key   []string
 	Text  string // ends with what to do
 	Fatal bool   // the service must not run like this
+	Cause error  `json:"-"` // of a file that cannot be read; may be nil
 }
 
 // Service returns the service that has the problem, or "" if it concerns the project.
@@ -35,7 +37,8 @@ func (t *translator) warn(key []string, format string, args ...any) {
 }
 
 func (t *translator) fail(key []string, format string, args ...any) {
-	t.report(Problem{Key: key, Text: fmt.Sprintf(format, args...), Fatal: true})
+	err := fmt.Errorf(format, args...)
+	t.report(Problem{Key: key, Text: err.Error(), Fatal: true, Cause: errors.Unwrap(err)})
 }
 
 func (t *translator) report(p Problem) {

@@ -106,7 +106,7 @@ func (t *taskBuilder) secretFile(section string, use types.FileReferenceConfig, 
 	case source.File != "":
 		content, err := t.Files.Read(source.File)
 		if err != nil {
-			t.fail(append(at, "file"), "%v", err)
+			t.fail(append(at, "file"), "%w", err)
 		}
 		item.Value = string(content)
 	case source.Environment != "":

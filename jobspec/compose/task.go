@@ -175,7 +175,7 @@ func (t *taskBuilder) securityOptions() (all []string) {
 		if name == "seccomp" && file != "unconfined" && file != "builtin" {
 			profile, err := t.Files.Read(file)
 			if err != nil {
-				t.fail(t.key("security_opt", option), "read the seccomp profile: %v", err)
+				t.fail(t.key("security_opt", option), "read the seccomp profile: %w", err)
 			}
 			option = "seccomp=" + string(profile)
 		}

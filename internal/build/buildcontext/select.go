@@ -49,6 +49,16 @@ const MaxFiles = 500_000
 // ErrTooManyFiles means that a query exceeds MaxFiles.
 var ErrTooManyFiles = fmt.Errorf("the source exceeds the limit of %d files: copy less at a time, or list more in .dockerignore", MaxFiles)
 
+// unreadableError is a path in a context that Select has no permission to read.
+type unreadableError struct{ denied *fs.PathError }
+
+func (e unreadableError) Error() string {
+	return fmt.Sprintf("read %q: %v: make it readable, or list it in .dockerignore", e.denied.Path, e.denied.Err)
+}
+
+// Unwrap returns the error of the file system.
+func (e unreadableError) Unwrap() error { return e.denied }
+
 // Select lists the files that a query selects, with their digests. A wildcard may match nothing,
 // but the directory before it must exist. A symbolic link is followed if the query names it, and
 // listed if it is inside a directory.
@@ -58,7 +68,7 @@ func (t *Tree) Select(ctx context.Context, q Query) ([]File, error) {
 		err = t.addDigests(ctx, files)
 	}
 	if denied, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, fs.ErrPermission) {
-		return nil, fmt.Errorf("read %q: %w: make it readable, or list it in .dockerignore", denied.Path, denied.Err)
+		return nil, unreadableError{denied}
 	}
 	if err != nil {
 		return nil, err

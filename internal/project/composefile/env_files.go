@@ -32,7 +32,7 @@ func (p *Project) readServiceFiles(names []string) {
 			one, err = one.WithServicesLabelsResolved(false)
 		}
 		if err != nil {
-			p.Problems = append(p.Problems, compose.Problem{Key: []string{"services", name, key}, Text: err.Error(), Fatal: true})
+			p.Problems = append(p.Problems, compose.Problem{Key: []string{"services", name, key}, Text: err.Error(), Fatal: true, Cause: err})
 			continue
 		}
 		p.Services[name] = one.Services[name]

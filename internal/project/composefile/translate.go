@@ -65,7 +65,7 @@ func (t *Translator) Translate(record project.Record) *project.Bundle {
 		}
 	}
 	for _, found := range slices.Concat(t.Problems, result.Problems) {
-		p := project.Problem{Service: found.Service(), Text: found.Text, Fatal: found.Fatal}
+		p := project.Problem{Service: found.Service(), Text: found.Text, Fatal: found.Fatal, Unreadable: project.UnreadablePath(found.Cause)}
 		if p.Service != "" && len(found.Key) > 2 && found.Key[2] == "build" {
 			p.Code = project.ProblemBuild
 		}

@@ -93,7 +93,8 @@ func (p *Project) parse(file jobspec.File, variables []jobspec.File) {
 	f.Result, err = jobspec.Parse(config)
 	if diagnostics, located := errors.AsType[jobspec.Diagnostics](err); located {
 		for _, d := range diagnostics {
-			p.fail(position(d.File, d.Line, file.Name), "%s", d.Text)
+			p.problems = append(p.problems,
+				project.Problem{Position: position(d.File, d.Line, file.Name), Text: d.Text, Fatal: true, Unreadable: project.UnreadablePath(d.Cause)})
 		}
 	} else if err != nil {
 		p.fail(file.Name, "%v", err)

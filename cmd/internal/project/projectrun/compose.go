@@ -167,7 +167,9 @@ func (s *composeSource) inspect(ctx context.Context, files *sourceFiles) (proble
 		digest, err := imagebuild.Inputs(ctx, s.Project.Project, service)
 		prebuilt := service.Image != "" && (imagebuild.Unsupported(service.Build) != "" || s.Files.Kind(service.Build.Context) == project.Missing)
 		if s.inputs[name] = digest; err != nil && !prebuilt {
-			problems = append(problems, s.problem(name, err.Error(), "build"))
+			problem := s.problem(name, err.Error(), "build")
+			problem.Unreadable = project.UnreadablePath(err)
+			problems = append(problems, problem)
 		}
 	}
 	return problems

@@ -47,7 +47,9 @@ func problemsOf(err error) []project.Problem {
 	if errors.Is(err, deploy.ErrNoServices) {
 		return []project.Problem{{Text: "the files define no enabled service, so nothing was changed or pruned: add one, or activate a profile", Fatal: true}}
 	}
-	return []project.Problem{parseProblem(err.Error(), true)}
+	problem := parseProblem(err.Error(), true)
+	problem.Unreadable = project.UnreadablePath(err)
+	return []project.Problem{problem}
 }
 
 // reject ends a run that has changed no job.

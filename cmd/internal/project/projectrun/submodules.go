@@ -1,5 +1,5 @@
-// This file explains the errors that a missing submodule causes. The node leaves a directory that nobody
-// can read in its place, so whatever uses it fails, and nothing else does.
+// This file explains the errors that a missing submodule causes. The node leaves an unreadable directory
+// in its place, so only the steps that read the submodule fail.
 
 package projectrun
 
@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
@@ -54,10 +53,10 @@ func blameSubmodules(spec api.ProjectRunSpec, err error) error {
 	if err == nil || len(spec.MissingSubmodules) == 0 {
 		return err
 	}
-	unreadable := slices.DeleteFunc(slices.Clone(problemsOf(err)), func(p project.Problem) bool { return !strings.Contains(p.Text, syscall.EACCES.Error()) })
+	unreadable := slices.DeleteFunc(slices.Clone(problemsOf(err)), func(p project.Problem) bool { return p.Unreadable == "" })
 	used := slices.DeleteFunc(slices.Clone(spec.MissingSubmodules), func(m api.MissingSubmodule) bool {
 		return !strings.HasPrefix(spec.Settings.Git.Path+"/", m.Path+"/") &&
-			!slices.ContainsFunc(unreadable, func(p project.Problem) bool { return strings.Contains(p.Text, m.Path) })
+			!slices.ContainsFunc(unreadable, func(p project.Problem) bool { return strings.Contains("/"+p.Unreadable+"/", "/"+m.Path+"/") })
 	})
 	if len(used) == 0 && len(unreadable) == 0 {
 		return err
