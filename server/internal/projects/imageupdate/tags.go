@@ -5,6 +5,7 @@ package imageupdate
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -208,10 +209,11 @@ func NewestTag(current string, tags, constraints []string) (newest string) {
 		parsed, _ := version.NewConstraint(text)
 		all = append(all, parsed...)
 	}
+	versions, limit := parseFamily(best, tags)
 	other, otherTag := best, "" // the newest of the family's other forms
 	for _, tag := range tags {
-		switch v, ok := parseTag(tag); {
-		case !ok || v.family != best.family || v.prerelease != nil && !acceptsPrerelease || !v.satisfies(all):
+		switch v, ok := versions[tag]; {
+		case !ok || v.numbers[0] > limit || v.prerelease != nil && !acceptsPrerelease || !v.satisfies(all):
 		case v.form == best.form && v.compare(best) > 0:
 			best, newest = v, tag
 		case v.form != best.form && v.compare(other) > 0:
@@ -222,6 +224,30 @@ func NewestTag(current string, tags, constraints []string) (newest string) {
 		return otherTag
 	}
 	return newest
+}
+
+// maxMajorGap is the largest step between two major versions of one numbering, for versions below 10.
+const maxMajorGap = 8
+
+// parseFamily returns the tags of the current one's family, and the highest major version that continues its
+// numbering. Some repositories have stray tags with higher numbers, such as 20.04.1 beside 5.1.2.
+func parseFamily(current versionTag, tags []string) (versions map[string]versionTag, limit int64) {
+	versions = map[string]versionTag{}
+	var majors []int64
+	for _, tag := range tags {
+		if v, ok := parseTag(tag); ok && v.family == current.family {
+			versions[tag], majors = v, append(majors, v.numbers[0])
+		}
+	}
+	if limit = current.numbers[0]; limit == 0 || limit >= 10 || len(current.numbers) < releaseNumbers {
+		return versions, math.MaxInt64 // 0.14.0 can be followed by 15.0.0, and counters have gaps
+	}
+	for _, major := range slices.Sorted(slices.Values(majors)) {
+		if major > limit && major-limit <= maxMajorGap {
+			limit = major
+		}
+	}
+	return versions, limit
 }
 
 // SplitReference splits an image reference. name has the tag, if there is one. tag is "latest" for a name
