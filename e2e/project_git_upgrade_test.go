@@ -126,6 +126,9 @@ func TestProjectFromGitSurvivesUpgrade(t *testing.T) {
 	c.lead(t, "b")
 	c.placeOn(t, "c")
 	expectNoLogin("a", "does not support this feature")
+	if _, err := c.Named("b").CLI(t.Context(), "access", "add", "ci", "-may", "manage projects"); err == nil || !strings.Contains(err.Error(), "all servers must know") {
+		t.Errorf("the permission \"manage projects\" beside an old server: %v, want an upgrade error", err)
+	}
 	syncs("new-leader-old-node")
 	expectNoChange("under a new leader")
 
@@ -156,6 +159,11 @@ func TestProjectFromGitSurvivesUpgrade(t *testing.T) {
 	before := deployed.versions(t)
 	deployed.expectRun(t, deployed.deploy(t, "unrelated", map[string]string{"README": "text"}), api.RunSucceeded)
 	deployed.expectNewVersions(t, before, "app", 0)
+	before = reverted.versions(t) // 0.4.0 has not recorded what the commit that it rolled back has read
+	if run := reverted.expectRun(t, reverted.deploy(t, "unrelated", map[string]string{"README": "text"}), api.RunCanceled); !run.Unchanged {
+		t.Errorf("an unrelated commit has not been skipped after a rollback by 0.4.0: %s", run.Message)
+	}
+	reverted.expectNewVersions(t, before, "app", 0)
 	c.placeOn(t, "c")
 	private := map[string]string{"deploy/compose.yaml": strings.Replace(sleeperService, ":5000", ":"+privateRegistryPort, 1)}
 	p.expectRun(t, p.deploy(t, "private", private), api.RunSucceeded)
