@@ -9,7 +9,6 @@ import (
 	"io"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -95,7 +94,7 @@ func ServiceFiles(p *types.Project, s types.ServiceConfig) map[string][]string {
 		files[p.Configs[use.Source].File] = []string{"configs", use.Source}
 	}
 	for _, v := range s.Volumes {
-		if v.Type == types.VolumeTypeBind && !filepath.IsAbs(v.Source) && !strings.HasPrefix(v.Source, "~") {
+		if isRelativeBind(v) {
 			files[v.Source] = []string{"volumes", v.Target}
 		}
 	}

@@ -53,6 +53,9 @@ type Project struct {
 	Problems []compose.Problem // of single services, which must not be deployed
 	Missing  []MissingFile     // each is also a problem of the services that use it
 	Skipped  []string          // the keys with such values, such as services.web.ports; see Options.SkipUnset
+	// MissingMounts are the writable bind mounts that look like files, and neither exist nor are stored.
+	MissingMounts []MissingFile
+
 	sources  *sources
 	resolved *types.Project    // with absolute paths, and without the services of hooks
 	hooks    map[string]string // the service that has the pre_start hook, by the hook's own service

@@ -34,20 +34,25 @@ type MissingFile struct {
 
 // storedItems is Options.Stored during a load.
 type storedItems struct {
-	dir    string
-	items  map[string]string
-	values map[string]string // the items that are not files
-	keys   map[string]string // of the files, by absolute path
-	used   map[string]bool   // by key
+	dir      string
+	items    map[string]string
+	values   map[string]string // the items that are not files
+	keys     map[string]string // of the files, by absolute path
+	used     map[string]bool   // by key
+	twins    [][2]string       // pairs of keys that name the same file
+	mistyped []string          // the keys of values that have the name of a file in use
 }
 
 func newStoredItems(o Options) *storedItems {
 	s := &storedItems{dir: o.Dir, items: o.Stored, values: map[string]string{}, keys: map[string]string{}, used: map[string]bool{}}
 	for _, key := range slices.Sorted(maps.Keys(o.Stored)) {
-		if IsFileItem(key) {
-			s.keys[s.path(key)] = key
-		} else {
+		switch other := s.keys[s.path(key)]; {
+		case !IsFileItem(key):
 			s.values[key] = o.Stored[key]
+		case other == "" || o.Stored[other] == "":
+			s.keys[s.path(key)] = key
+		case o.Stored[key] != "" && o.Stored[key] != o.Stored[other]:
+			s.twins = append(s.twins, [2]string{other, key})
 		}
 	}
 	return s
@@ -61,6 +66,9 @@ func (s *storedItems) path(name string) string {
 func (s *storedItems) find(name string) string {
 	key := s.keys[s.path(name)]
 	s.used[key] = true
+	if base := filepath.Base(name); key == "" && s.values[base] != "" && strings.Contains(base, ".") && s.path(base) == s.path(name) {
+		s.mistyped = lists.AppendUnique(s.mistyped, base)
+	}
 	return key
 }
 
@@ -202,49 +210,28 @@ func (p *Project) mergeLabelFiles(service string, spec *types.ContainerSpec) err
 	return nil
 }
 
-// useStoredFiles gives the enabled services the stored files that they mount. Those reach a task through
-// its job's variable, like secrets from the environment.
-func (p *Project) useStoredFiles() {
-	redirect := func(section, name string, source types.FileObjectConfig, required bool) types.FileObjectConfig {
-		if key := p.stored.find(source.File); key != "" && source.File != "" {
-			source.File, source.Environment, p.Environment[key] = "", key, p.stored.items[key]
-		} else if required && p.stored.isMissing(source.File) {
-			p.addMissing(source.File, section, name, "file")
-		}
-		return source
+// checkStoredKeys reports the items that do not have the effect that their keys suggest. An empty one counts as removed.
+func (p *Project) checkStoredKeys() {
+	s := p.stored
+	for _, twin := range s.twins {
+		p.Problems = append(p.Problems, compose.Problem{Fatal: true,
+			Text: fmt.Sprintf("the stored files %s and %s have the same path and differ: store the outdated one empty, as in `%s=`", twin[0], twin[1], twin[1])})
 	}
-	p.storedMounts = map[string]string{}
-	for _, name := range p.ServiceNames() {
-		s := p.Services[name]
-		for i, use := range slices.Concat(s.Secrets, cmp.Or(s.Build, new(types.BuildConfig)).Secrets) {
-			if secret, defined := p.Secrets[use.Source]; defined {
-				required := i < len(s.Secrets) || s.Image == "" // an image with a name may be pulled, not built
-				p.Secrets[use.Source] = types.SecretConfig(redirect("secrets", use.Source, types.FileObjectConfig(secret), required))
-			}
-		}
-		for _, use := range s.Configs {
-			if config, defined := p.Configs[use.Source]; defined {
-				p.Configs[use.Source] = types.ConfigObjConfig(redirect("configs", use.Source, types.FileObjectConfig(config), true))
-			}
-		}
-		for source, at := range ServiceFiles(p.Project, s) {
-			if key := p.stored.find(source); key != "" && at[0] == "volumes" {
-				p.storedMounts[source] = p.stored.items[key]
-			}
-		}
+	for _, key := range s.mistyped {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("the item %s is a value, not a stored file: store it as ./%[1]s, and empty the item with `%[1]s=`", key))
 	}
-	for _, key := range slices.Sorted(maps.Keys(p.stored.items)) {
-		if IsFileItem(key) && !p.stored.used[key] {
+	for _, key := range slices.Sorted(maps.Keys(s.items)) {
+		if IsFileItem(key) && s.items[key] != "" && !s.used[s.keys[s.path(key)]] {
 			p.Warnings = append(p.Warnings, "the stored file "+key+" is not used: name it by the path that an env_file, label_file, secret, config or "+
-				"bind mount has, relative to the project's directory, or delete the item")
+				"bind mount has, relative to the project's directory, or empty it with `"+key+"=`")
 		}
 	}
 }
 
 func (p *Project) addMissing(name string, key ...string) {
-	path := p.stored.path(name)
-	if !slices.ContainsFunc(p.Missing, func(m MissingFile) bool { return m.Path == path }) {
-		p.Missing = append(p.Missing, MissingFile{path, key})
+	file := p.stored.path(name)
+	if !slices.ContainsFunc(p.Missing, func(m MissingFile) bool { return m.Path == file }) {
+		p.Missing = append(p.Missing, MissingFile{file, key})
 	}
 }
 

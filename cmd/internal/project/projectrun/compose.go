@@ -41,6 +41,11 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 	for _, text := range loaded.Warnings {
 		warn(text)
 	}
+	for i, mount := range loaded.MissingMounts {
+		name, remedy := r.describeMissing(loaded, loaded.MissingMounts[i:i+1], files)
+		r.reporter.addProblem(project.Problem{Position: loaded.Locate(mount.Key),
+			Text: fmt.Sprintf("the project's source lacks %s, so a directory is mounted in its place: commit the file, or %s", name, remedy)})
+	}
 	for _, profile := range o.Profiles {
 		if profile != "*" && !slices.Contains(loaded.AllServices().GetProfiles(), profile) {
 			warn(fmt.Sprintf("no service has the profile %q, so it activates nothing: correct the project's profiles", profile))
@@ -100,18 +105,22 @@ func withoutSkipped(problems []project.Problem, skipped []string) []project.Prob
 
 // missingFiles returns one problem for all files that are neither in the source nor stored.
 func (r *run) missingFiles(p *composefile.Project, files *sourceFiles) project.Problem {
+	names, remedy := r.describeMissing(p, p.Missing, files)
+	return project.Problem{Position: p.Locate(p.Missing[0].Key), Fatal: true, Text: fmt.Sprintf("the project's source lacks %s: %s", names, remedy)}
+}
+
+// describeMissing lists files, and says how to store them.
+func (r *run) describeMissing(p *composefile.Project, missing []composefile.MissingFile, files *sourceFiles) (list, remedy string) {
 	var names []string
 	args := []string{"-merge", "-raw", api.ProjectVariablePath(r.spec.Project)}
-	for _, file := range p.Missing {
+	for _, file := range missing {
 		name := file.Path
 		if relative, err := filepath.Rel(p.WorkingDir, name); err == nil && strings.HasPrefix(name, files.root+"/") {
 			name = project.DisplayPath(relative)
 		}
 		names, args = append(names, name), append(args, cluster.ShellWord(name)+"=@"+cluster.ShellWord(name))
 	}
-	return project.Problem{Position: p.Locate(p.Missing[0].Key), Fatal: true,
-		Text: fmt.Sprintf("the project's source lacks %s: on a host that has the files, run this in the Compose file's directory to store them: %s",
-			strings.Join(names, ", "), r.commandLine("var put", args...))}
+	return strings.Join(names, ", "), "on a host that has the files, run this in the Compose file's directory to store them: " + r.commandLine("var put", args...)
 }
 
 // composeSource is a Compose project whose images are built when their inputs change.

@@ -2,6 +2,7 @@ package projectrun
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -170,5 +171,39 @@ func TestMissingFilesDoNotHideOtherProblems(t *testing.T) {
 	if report := r.reporter.snapshot(); report.State != api.RunRejected || report.Awaits != "" ||
 		!strings.Contains(report.Detail.Error, "lacks ./web.env") || !strings.Contains(report.Detail.Error, "home directory") {
 		t.Errorf("report = %+v, want a final rejection with both problems", report)
+	}
+}
+
+func TestStoredFilesFillAMissingDirectory(t *testing.T) {
+	r, b := openStored(t, map[string]string{"./certs/key.pem": "of-key", "./certs/ca/root.pem": "of-root", "./certs/removed.pem": ""},
+		"compose.yaml", web+"    volumes: ['./certs:/certs:ro']\n  db: {image: app}")
+	expectItems(t, b, map[string]string{"shop-web": "of-key of-root"})
+	if text := b.Job("web").HCL; !strings.Contains(string(text), ":/certs/ca/root.pem:ro") || len(b.Problems)+len(r.reporter.snapshot().Detail.Problems) > 0 {
+		t.Errorf("problems = %v and %v, job = %s", b.Problems, r.reporter.snapshot().Detail.Problems, text)
+	}
+}
+
+func TestMisleadingStoredFilesAreReported(t *testing.T) {
+	for _, c := range []struct {
+		service string
+		items   map[string]string
+		want    string // "" means no problem
+	}{
+		{"volumes: ['./config.yml:/config.yml']", nil, "lacks ./config.yml, so a directory is mounted in its place"},
+		{"volumes: ['./data:/data', './conf.d:/etc/conf.d', './.cache:/root/.cache', './db-16.4:/db-16.4']", nil, ""},
+		{"env_file: [{path: opt.env, required: false}]", map[string]string{"opt.env": "A=1"}, "store it as ./opt.env"},
+		{"env_file: env/app", map[string]string{"./env/app": "A=new", "env/app": "A=old"}, "./env/app and env/app have the same path"},
+		{"env_file: env/app", map[string]string{"./env/app": "A=new", "env/app": ""}, ""},
+		{"command: x", map[string]string{"./removed.env": ""}, ""},
+	} {
+		r := newTestRun(t, writeSource(t, "compose.yaml", web+"    "+c.service), api.ProjectRunSpec{Env: c.items})
+		d, err := r.open(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		problems := fmt.Sprint(r.reporter.snapshot().Detail.Problems, d.(*services).in.Source.Translate(project.Record{}.Clone()).Problems)
+		if !strings.Contains(problems, c.want) || c.want == "" && problems != "[] []" {
+			t.Errorf("%s with %v: got %s, want %q", c.service, c.items, problems, c.want)
+		}
 	}
 }
