@@ -53,7 +53,8 @@ func (c *gitCluster) testLimitedToken(t *testing.T) {
 	p = &gitProject{gitCluster: c, gitRepository: c.host.newRepository(t, "vpn"), name: "vpn"}
 	first = p.push(t, "first", map[string]string{"vpn.yaml": strings.NewReplacer("name: web", "name: vpn", "app: web", "app: vpn",
 		"name: main", "name: main, securityContext: {capabilities: {add: [NET_ADMIN]}}").Replace(manifest)})
-	as("project add", "-detach", "-git-ca", filepath.Join(dir, "ca.crt"), "-password", gitPassword, p.name, "https://deploy@"+c.host.at("443")+"/vpn.git")
+	as("project add", "-detach", "-format", "kubernetes", "-file", "vpn.yaml",
+		"-git-ca", filepath.Join(dir, "ca.crt"), "-password", gitPassword, p.name, "https://deploy@"+c.host.at("443")+"/vpn.git")
 	if run := p.expectRun(t, first, api.RunRejected); !strings.HasSuffix(run.Detail.Error, "-allow capabilities,other_projects") {
 		t.Errorf("the rejection is %q, want one command for both opt-ins", run.Detail.Error)
 	}
