@@ -16,6 +16,7 @@ const (
 	ErrorMalformedToken   ErrorReason = "malformed_token"    // a bootstrap token is not a UUID
 	ErrorIdentityRequired ErrorReason = "identity_required"  // no given age identity decrypts the backup
 	ErrorImageUnresolved  ErrorReason = "image_unresolved"   // the node was reached, but cannot resolve the image
+	ErrorLoginRejected    ErrorReason = "login_rejected"     // the image's registry has rejected the namespace's login
 	ErrorUnlimitedMemory  ErrorReason = "unlimited_memory"   // a quota requires a memory limit that a task lacks
 	ErrorUnknownRoute     ErrorReason = "unknown_route"      // the agent's version lacks the route
 	ErrorBackupInProgress ErrorReason = "backup_in_progress" // the volume is being backed up

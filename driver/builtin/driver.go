@@ -87,7 +87,7 @@ func New(c Config) (*Driver, error) {
 		}
 	}
 	images, err := image.Open(filepath.Join(c.Docker.Dir, imagesDir), image.Settings{Registries: o.Registries(), Idle: o.PullIdleTimeout(),
-		Neighbours: c.Docker.Neighbours, Standby: c.Docker.Standby, Logger: c.Docker.Logger})
+		Neighbours: c.Docker.Neighbours, Standby: c.Docker.Standby, Logins: c.Docker.Logins, Logger: c.Docker.Logger})
 	if err != nil {
 		return nil, err
 	}
@@ -299,8 +299,13 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 		}
 	}
 	cached, local, logins := image.Image{}, false, d.config.Docker.Logins
-	if logins.AllowsCached(ctx, t.Namespace, c.Ref, c.OwnCredentials()) {
+	id, allows := d.images.ID(c.Ref), logins.AllowsCached
+	if archive != "" {
+		allows = logins.AllowsArchive
+	}
+	if allows(ctx, t.Namespace, c.Ref, id, c.OwnCredentials()) {
 		cached, local, err = d.images.Find(c.Ref, use)
+		local = local && (cached.ID == id || allows(ctx, t.Namespace, c.Ref, cached.ID, c.OwnCredentials())) // a pull can move the name
 	} else if archive != "" {
 		err = image.RestrictedArchiveError(c.Ref)
 	}
@@ -316,9 +321,9 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 	}
 	var pulled image.Image
 	pull := image.TaskPull{Task: t, Ref: c.Ref, Forced: required, Cached: local, Reserved: reservedID, Notice: notice, Pull: func(ctx context.Context) error {
-		return logins.Pull(ctx, t.Namespace, c.Ref, c.OwnCredentials(), func(login *image.Credentials, verify bool) (err error) {
+		return logins.Pull(ctx, t.Namespace, c.Ref, c.OwnCredentials(), func(login *image.Credentials, verify bool) (_ string, err error) {
 			pulled, err = d.pull(ctx, c, login, verify, use, notice)
-			return err
+			return pulled.ID, err
 		})
 	}}
 	standbyID, err := pull.Run(ctx, d.config.Docker.Standby)
@@ -349,7 +354,7 @@ func (d *Driver) pull(ctx context.Context, c docker.Container, auth *image.Crede
 		defer cancel()
 	}
 	fresh, required := c.PullPolicy()
-	return d.images.Pull(ctx, image.Request{Ref: c.Ref, Auth: auth, Fresh: fresh || verify, Registry: required || verify, Use: use}, notice)
+	return d.images.Pull(ctx, image.Request{Ref: c.Ref, Auth: auth, Fresh: fresh || verify, Registry: required, Use: use}, notice)
 }
 
 // Exec implements driver.Executor.

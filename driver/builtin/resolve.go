@@ -6,6 +6,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/distribution/reference"
+
 	"github.com/cluster/cluster/driver/image"
 )
 
@@ -42,4 +44,9 @@ func (d *Driver) RegistryAccess(ctx context.Context, name string) (image.Access,
 	options := d.config.Docker.Options
 	auth, err := options.NodeCredentials(ctx, ref)
 	return image.Access{Registries: options.Registries(), Credentials: auth}, err
+}
+
+// CachedImageID returns the ID of the node's image with a name, or "".
+func (d *Driver) CachedImageID(_ context.Context, ref reference.Named) (string, error) {
+	return d.images.ID(ref), nil
 }

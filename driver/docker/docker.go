@@ -310,25 +310,28 @@ func (d *Driver) isStarted(ctx context.Context, id string) (bool, error) {
 // reserved image is used regardless of the pull policy: the old task may already be stopped, so the
 // start must not wait for a registry.
 func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, ref reference.Named, reserved string, notice func(string)) (reference.Named, error) {
-	allowed := d.config.Logins.AllowsCached(ctx, t.Namespace, ref, c.ownCredentials())
-	if c.Load != "" {
-		if !allowed {
-			return nil, wrap(image.RestrictedArchiveError(ref), "start task %q", t.Name)
-		}
-		return ref, wrap(d.loadImage(ctx, t, c, ref), "start task %q", t.Name)
-	}
 	localRef, id, err := d.findImage(ctx, ref)
 	if err != nil {
 		return nil, cause.Image(fmt.Errorf("start task %q: pull image %q: inspect local image: %w", t.Name, reference.FamiliarString(ref), err))
 	}
-	local := id != "" && allowed
+	if c.Load != "" {
+		if !d.config.Logins.AllowsArchive(ctx, t.Namespace, ref, id, c.ownCredentials()) {
+			return nil, wrap(image.RestrictedArchiveError(ref), "start task %q", t.Name)
+		}
+		return ref, wrap(d.loadImage(ctx, t, c, ref), "start task %q", t.Name)
+	}
+	local := d.config.Logins.AllowsCached(ctx, t.Namespace, ref, id, c.ownCredentials())
 	if local && (id == reserved || !c.ForcePull && !image.IsLatest(ref)) {
 		return localRef, nil
 	}
 	pull := image.TaskPull{Task: t, Ref: ref, Forced: c.ForcePull, Cached: local, Reserved: reserved, Notice: notice,
 		Pull: func(ctx context.Context) error {
-			return d.config.Logins.Pull(ctx, t.Namespace, ref, c.ownCredentials(), func(login *image.Credentials, verify bool) error {
-				return d.pullForTask(ctx, c, ref, login, local || c.ForcePull || verify, notice)
+			return d.config.Logins.Pull(ctx, t.Namespace, ref, c.ownCredentials(), func(login *image.Credentials, verify bool) (string, error) {
+				err := d.pullForTask(ctx, c, ref, login, id != "" || c.ForcePull, notice) // the engine always asks the registry
+				if err != nil || login == nil && !verify {
+					return "", err
+				}
+				return d.CachedImageID(ctx, ref)
 			})
 		}}
 	standbyID, err := pull.Run(ctx, d.config.Standby)

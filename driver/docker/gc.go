@@ -45,7 +45,26 @@ func (d *Driver) Run(ctx context.Context, known func(alloc cluster.ID) bool) {
 			return errors.Join(d.pulled.releaseUnknown(known), d.removeImages(ctx, time.Now(), delay))
 		}))
 	}
+	if d.config.Logins != nil { // images are also removed with `docker rmi`
+		group.Go(every(grantPruneInterval, func(ctx context.Context) error {
+			return d.config.Logins.Prune(func() (map[string][]string, error) { return d.imageNames(ctx) })
+		}))
+	}
 	group.Wait()
+}
+
+const grantPruneInterval = 5 * time.Minute
+
+// imageNames returns the names of all the engine's images, by ID.
+func (d *Driver) imageNames(ctx context.Context) (map[string][]string, error) {
+	names := map[string][]string{}
+	return names, d.engine.call(ctx, func(ctx context.Context) error {
+		images, err := d.engine.api().ImageList(ctx, client.ImageListOptions{All: true})
+		for _, one := range images.Items {
+			names[one.ID] = append(one.RepoTags, one.RepoDigests...)
+		}
+		return err
+	})
 }
 
 // removeDangling removes this node's containers of unknown allocations, and dry-run containers left

@@ -31,26 +31,22 @@ func parseImage(task, text string) (reference.Named, error) {
 
 // pullForTask is pull with a task's credentials and timeout. login is its namespace's, or nil.
 func (d *Driver) pullForTask(ctx context.Context, c taskConfig, ref reference.Named, login *image.Credentials, strict bool, notice func(string)) (err error) {
+	access := image.Access{Credentials: login}
 	if login != nil {
 		info, err := d.engineInfo(ctx)
 		if err != nil {
 			return pullError(ref, err)
 		}
-		if hasMirrors(registriesFor(reference.Domain(ref), info.Info.RegistryConfig), ref) {
+		if access.Registries = registriesFor(reference.Domain(ref), info.Info.RegistryConfig); hasMirrors(access.Registries, ref) {
 			driver.Warn(notice, "pulling without the namespace's registry login, which Docker Engine would send to its mirrors: "+
 				"remove registry-mirrors from daemon.json, or use the built-in runtime")
-			login = nil
+			access.Credentials = nil
 		}
 	}
-	found := login
-	if found == nil {
-		if found, err = d.config.Options.credentials(ctx, c, ref, notice); err != nil {
+	if access.Credentials == nil {
+		if access.Credentials, err = d.config.Options.credentials(ctx, c, ref, notice); err != nil {
 			return err
 		}
-	}
-	auth, err := encodeAuth(found)
-	if err != nil {
-		return err
 	}
 	limit, _ := parseDuration(c.ImagePullTimeout)
 	if limit == 0 {
@@ -61,7 +57,17 @@ func (d *Driver) pullForTask(ctx context.Context, c taskConfig, ref reference.Na
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("exceeded image_pull_timeout of %v", limit))
 		defer cancel()
 	}
-	return d.pull(ctx, ref, auth, strict, notice)
+	err = access.TryAnonymously(ctx, ref, func(credentials *image.Credentials) error {
+		auth, err := encodeAuth(credentials)
+		if err != nil {
+			return err
+		}
+		return d.pull(ctx, ref, auth, strict, notice)
+	})
+	if image.IsLoginRejected(err) {
+		return pullError(ref, err)
+	}
+	return err
 }
 
 // pull pulls an image. If strict is true, only the registry may resolve its name.

@@ -97,6 +97,12 @@ func (d *Driver) ResolveImageWith(ctx context.Context, name string, auth *image.
 	return found, err
 }
 
+// CachedImageID returns the ID of the engine's image with a name, or "".
+func (d *Driver) CachedImageID(ctx context.Context, ref reference.Named) (string, error) {
+	_, id, err := d.findImage(ctx, ref)
+	return id, err
+}
+
 // engineDigest has the engine ask the registry for the digest of a name.
 func (d *Driver) engineDigest(ctx context.Context, ref reference.Named, credentials *image.Credentials) (string, error) {
 	auth, err := encodeAuth(credentials)

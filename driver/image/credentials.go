@@ -25,6 +25,8 @@ type Credentials struct {
 	Username, Password string
 	IdentityToken      string // replaces Username and Password, if the registry issued one
 	ServerAddress      string // the registry address under which they were found
+	// LoginRegistry is set for a namespace's login. It is the only registry that may receive them.
+	LoginRegistry string `json:",omitempty"`
 }
 
 // AuthConfig configures where a node finds registry credentials. The zero value uses the `docker login`

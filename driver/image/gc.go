@@ -221,7 +221,20 @@ func (s *Store) gc(now time.Time, delay time.Duration, known func(cluster.ID) bo
 	}
 	s.mu.Unlock()
 	_, layersErr := s.removeLayers()
-	return errors.Join(err, layersErr, s.removeBlobs(now))
+	return errors.Join(err, layersErr, s.removeBlobs(now), s.config.Logins.Prune(s.namesByID))
+}
+
+func (s *Store) namesByID() (map[string][]string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := map[string][]string{}
+	for id := range s.images {
+		all[id] = nil
+	}
+	for name, id := range s.refs.Names {
+		all[id] = append(all[id], name)
+	}
+	return all, nil
 }
 
 // removeImagesLocked removes images, but not their layers, and saves the usage records.

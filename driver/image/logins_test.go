@@ -9,13 +9,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distribution/reference"
+
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/text/registryhost"
 )
 
 func TestImagePulledWithLoginNeedsVerifiedAccess(t *testing.T) {
 	ctx, ref := t.Context(), mustParse(t, "registry.example/app:1")
-	stored := map[string]*Credentials{"owner": {Username: "ci"}, "stranger": {Username: "other"}}
+	stored := map[string]*Credentials{"owner": {Username: "ci", LoginRegistry: "registry.example"}, "stranger": {Username: "other", LoginRegistry: "registry.example"}}
 	var outage error
+	id := "one" // of the image that has the name
 	logins := &Logins{Dir: t.TempDir(), Lookup: func(_ context.Context, namespace, _ string) (*Credentials, error) {
 		if outage != nil {
 			return nil, outage
@@ -25,16 +29,16 @@ func TestImagePulledWithLoginNeedsVerifiedAccess(t *testing.T) {
 	denied, own := driver.Invalidf("denied"), &Credentials{Username: "ci", Password: "pw"}
 	pull := func(namespace string, own *Credentials, wantVerify bool, result error) error {
 		t.Helper()
-		return logins.Pull(ctx, namespace, ref, own, func(login *Credentials, verify bool) error {
+		return logins.Pull(ctx, namespace, ref, own, func(login *Credentials, verify bool) (string, error) {
 			if verify != wantVerify || (login != nil) != (own == nil && outage == nil && stored[namespace] != nil) {
 				t.Errorf("pull for %s: login %v, verify %v", namespace, login, verify)
 			}
-			return result
+			return id, result
 		})
 	}
 	check := func(step, namespace string, own *Credentials, want bool) {
 		t.Helper()
-		if got := logins.AllowsCached(ctx, namespace, ref, own); got != want {
+		if got := logins.AllowsCached(ctx, namespace, ref, id, own); got != want {
 			t.Errorf("%s: %s may use the cached image: %v, want %v", step, namespace, got, want)
 		}
 	}
@@ -55,6 +59,17 @@ func TestImagePulledWithLoginNeedsVerifiedAccess(t *testing.T) {
 	check("with another password", "guest", &Credentials{Username: "ci", Password: "guess"}, false)
 	check("another job of that namespace", "guest", nil, false)
 
+	id = "two"
+	pull("stranger", nil, true, nil)
+	pull("owner", nil, true, denied)
+	check("a new image after a revocation", "owner", nil, false)
+	check("a new image after a revocation", "guest", own, false)
+	if logins.AllowsArchive(ctx, "owner", ref, "two", nil) || !logins.AllowsArchive(ctx, "owner", ref, "loaded", nil) || logins.AllowsArchive(ctx, "guest", ref, "", nil) {
+		t.Error("an archive needs access to the repository, and to a pulled image that has its name")
+	}
+	id = "one"
+	check("the old image after a revocation", "owner", nil, true)
+
 	outage = errors.New("no leader")
 	check("without servers", "owner", nil, true)
 	check("without servers", "guest", nil, false)
@@ -66,6 +81,7 @@ func TestImagePulledWithLoginNeedsVerifiedAccess(t *testing.T) {
 	check("after a logout", "owner", nil, false)
 	pull("guest", nil, true, nil)
 	check("of a public repository", "owner", nil, true)
+	id = "three"
 	pull("stranger", nil, true, nil)
 	check("after another pull with a login", "guest", nil, false)
 }
@@ -88,4 +104,32 @@ func TestLogInUsesTheTokenService(t *testing.T) {
 			t.Errorf("password %q: refused %v, %v", password, refused, err)
 		}
 	}
+}
+
+func TestHashesOfTaskCredentialsAreSalted(t *testing.T) {
+	logins, own := &Logins{Dir: t.TempDir()}, &Credentials{Username: "ci", Password: "pw"}
+	first, _ := logins.read("registry.example/app")
+	second, _ := logins.read("registry.example/app")
+	if first.holder("shop", own) == second.holder("shop", own) {
+		t.Error("two files have the same hash for a password")
+	}
+}
+
+func FuzzServersAndNodesAgreeOnTheRegistry(f *testing.F) {
+	for _, scheme := range []string{"", "https://", "http://", "docker://", "https://docker://"} {
+		for _, first := range []string{"", "acme/", "Acme/", "aCME/team/", "localhost/", "LOCALHOST/", "host:5000/", "GHCR.io/", "[fd00::1]:5000/",
+			"docker.io/", "index.docker.io/", "registry-1.docker.io/", "team/ghcr.io/", "a_b.example/"} {
+			f.Add(scheme + first + "app:1")
+		}
+	}
+	f.Fuzz(func(t *testing.T, name string) {
+		ref, err := Parse(name)
+		if err != nil {
+			return
+		}
+		got, want := registryhost.OfImage(name), registryhost.Of(reference.Domain(ref))
+		if _, err := registryhost.Parse(got); got != want && (want != "" || err == nil) { // an invalid host has no login
+			t.Errorf("%q gets the credentials of %q, but nodes contact %q", name, got, want)
+		}
+	})
 }

@@ -4,20 +4,16 @@ package image
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/distribution/reference"
 
 	"github.com/cluster/cluster/driver/internal/cause"
+	"github.com/cluster/cluster/internal/text/registryhost"
 )
 
 // Parse parses and normalizes an image name. It ignores a leading URL scheme.
 func Parse(text string) (reference.Named, error) {
-	name := text
-	for _, scheme := range []string{"https://", "http://", "docker://"} {
-		name = strings.TrimPrefix(name, scheme)
-	}
-	ref, err := reference.ParseNormalizedNamed(name)
+	ref, err := reference.ParseNormalizedNamed(registryhost.TrimScheme(text))
 	if err != nil {
 		return nil, cause.Image(fmt.Errorf("invalid image name %q: %w", text, err))
 	}

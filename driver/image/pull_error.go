@@ -163,7 +163,7 @@ func explainPull(ref reference.Named, status int, err error) error {
 	image, registry := reference.FamiliarString(ref), reference.Domain(ref)
 	_, hasRemedy := errors.AsType[*settingError](err)
 	switch {
-	case errors.Is(err, driver.ErrInvalid):
+	case errors.Is(err, driver.ErrInvalid), IsLoginRejected(err):
 		err = driver.Invalidf("pull image %q: %w", image, err)
 	case status == http.StatusTooManyRequests:
 		wait := "wait"

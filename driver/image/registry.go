@@ -58,7 +58,15 @@ func peerCache(peers Peers, ref reference.Named) metadataCache {
 // resolve resolves an image name at its mirrors and then at its registry. The metadata comes from
 // the first of the caches that has the current version, if any. Only the registry's own error is
 // wrapped, so a mirror does not decide whether a failure is permanent.
-func (r Registries) resolve(ctx context.Context, ref reference.Named, own *Credentials, caches ...metadataCache) (*RemoteImage, error) {
+func (r Registries) resolve(ctx context.Context, ref reference.Named, own *Credentials, caches ...metadataCache) (found *RemoteImage, err error) {
+	err = Access{r, own}.TryAnonymously(ctx, ref, func(auth *Credentials) (err error) {
+		found, err = r.resolveWith(ctx, ref, auth, caches)
+		return err
+	})
+	return found, err
+}
+
+func (r Registries) resolveWith(ctx context.Context, ref reference.Named, own *Credentials, caches []metadataCache) (*RemoteImage, error) {
 	endpoints, err := r.endpoints(ctx, ref, own)
 	if err != nil {
 		return nil, err

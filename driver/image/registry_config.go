@@ -21,6 +21,7 @@ import (
 	"github.com/distribution/reference"
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/text/registryhost"
 )
 
@@ -90,6 +91,9 @@ func parseAddress(address string) (*url.URL, error) {
 // endpoints returns the sources of an image, mirrors first.
 func (r Registries) endpoints(ctx context.Context, ref reference.Named, own *Credentials) ([]*endpoint, error) {
 	domain, repository := reference.Domain(ref), reference.Path(ref)
+	if own.isLogin() && !registryhost.Same(own.LoginRegistry, domain) {
+		return nil, driver.Invalidf("the namespace's login is for %s, but the image is on %s: correct the image's name", own.LoginRegistry, domain)
+	}
 	var all []*endpoint
 	for _, address := range r.Mirrors[domain] {
 		mirror, err := parseAddress(address)

@@ -48,7 +48,7 @@ func (r Registries) Describe(ctx context.Context, ref reference.Named, auth *Cre
 func refusalError(ref reference.Named, err error) error {
 	reason := "has no such image or tag"
 	switch status := statusOf(err); {
-	case errors.Is(err, driver.ErrInvalid):
+	case errors.Is(err, driver.ErrInvalid), IsLoginRejected(err):
 		return cluster.Errorf(cluster.CodeNotFound, "%w", err)
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		reason = "denied access, or the image does not exist"
@@ -84,6 +84,13 @@ func (s *Store) Resolve(ctx context.Context, ref reference.Named, auth *Credenti
 		return Resolved{Config: s.images[id].Config}, nil
 	}
 	return found, err
+}
+
+// ID returns the ID of the stored image with a name, or "".
+func (s *Store) ID(ref reference.Named) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.idLocked(ref.String())
 }
 
 // idLocked returns the ID of the stored image with a full name, or "". A name with a digest also

@@ -37,6 +37,7 @@ type Settings struct {
 	Idle       time.Duration // a pull is canceled after this long without progress; 0 means 2 minutes
 	Neighbours Peers         // nil if there are no peers
 	Standby    Standby       // may be nil
+	Logins     *Logins       // its grants are removed with their images; may be nil
 	Logger     *slog.Logger  // nil disables logging
 }
 

@@ -67,6 +67,20 @@ func (c *UpdateChecker) Check(ctx context.Context, access Access, q UpdateQuery)
 	if err != nil {
 		return status, err
 	}
+	err = access.TryAnonymously(ctx, q.Ref, func(auth *Credentials) (err error) {
+		status, err = c.checkEndpoints(ctx, Access{access.Registries, auth}, tagged.Tag(), q, wanted)
+		return err
+	})
+	switch {
+	case err == nil:
+		return status, nil
+	case isUnavailable(err):
+		return UpdateStatus{}, fmt.Errorf("registry %s is unavailable: %w", reference.Domain(q.Ref), err)
+	}
+	return UpdateStatus{}, refusalError(q.Ref, err)
+}
+
+func (c *UpdateChecker) checkEndpoints(ctx context.Context, access Access, tag string, q UpdateQuery, wanted []oci.Platform) (status UpdateStatus, err error) {
 	endpoints, err := access.Registries.endpoints(ctx, q.Ref, access.Credentials)
 	if err != nil {
 		return status, err
@@ -74,7 +88,7 @@ func (c *UpdateChecker) Check(ctx context.Context, access Access, q UpdateQuery)
 	var mirrorErr error
 	for i, e := range endpoints {
 		limited, cancel := splitDeadline(ctx, len(endpoints)-i)
-		status, err = c.checkAt(limited, e, tagged.Tag(), q, wanted)
+		status, err = c.checkAt(limited, e, tag, q, wanted)
 		cancel()
 		e.close()
 		if err == nil {
@@ -84,10 +98,7 @@ func (c *UpdateChecker) Check(ctx context.Context, access Access, q UpdateQuery)
 			mirrorErr = appendError(mirrorErr, fmt.Errorf("mirror %s: %w", e.host, err))
 		}
 	}
-	if err = appendError(err, mirrorErr); isUnavailable(err) {
-		return UpdateStatus{}, fmt.Errorf("registry %s is unavailable: %w", reference.Domain(q.Ref), err)
-	}
-	return UpdateStatus{}, refusalError(q.Ref, err)
+	return status, appendError(err, mirrorErr)
 }
 
 // RetryAfter returns how long the registry has asked to wait with the response in err, or 0.

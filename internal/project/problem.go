@@ -42,8 +42,9 @@ type ProblemCode string
 
 // The codes of problems.
 const (
-	ProblemImage           ProblemCode = "image" // the image cannot be looked up
-	ProblemBuild           ProblemCode = "build" // the image cannot be built as written
+	ProblemImage           ProblemCode = "image"          // the image cannot be looked up
+	ProblemLoginRejected   ProblemCode = "login-rejected" // the image's registry has rejected the namespace's login
+	ProblemBuild           ProblemCode = "build"          // the image cannot be built as written
 	ProblemPortInUse       ProblemCode = "port-in-use"
 	ProblemNoDockerEngine  ProblemCode = "no-docker-engine" // see Job.DockerSocket
 	ProblemIngressTag      ProblemCode = "ingress-tag"      // of a tag that starts with "ingress."

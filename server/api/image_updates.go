@@ -62,6 +62,8 @@ type ImageCheckRequest struct {
 	ListTags  bool     `json:",omitempty"`
 	// Credentials replace the node's. Nodes up to 0.4.0 ignore them.
 	Credentials *RegistryCredentials `json:",omitempty"`
+	// LoginRegistry is set if they are the namespace's login. The node sends them to no other registry.
+	LoginRegistry string `json:",omitempty"`
 }
 
 // ImageCheck is what a registry has now.

@@ -45,7 +45,8 @@ func (c *Client) ResolveImageWith(ctx context.Context, node cluster.ID, namespac
 	defer cancel()
 	q := Query{Namespace: namespace, Params: url.Values{"node_id": {node.String()}, "image": {name}}, registryAuth: auth}
 	out, _, err := read[*ResolvedImage](ctx, c, ImageResolve.Path, q)
-	if cluster.CodeOf(err) == cluster.CodeNotFound && cluster.ReasonOf(err) != cluster.ErrorImageUnresolved { // the node or the route is missing
+	reachedNode := cluster.ReasonOf(err) == cluster.ErrorImageUnresolved || cluster.ReasonOf(err) == cluster.ErrorLoginRejected
+	if cluster.CodeOf(err) == cluster.CodeNotFound && !reachedNode { // the node or the route is missing
 		return nil, cluster.Errorf(cluster.CodeRejected, "resolve image %q on node %s: %v: check that the node exists, and that it and the servers are up to date", name, node.Short(), err)
 	}
 	return out, err

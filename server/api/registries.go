@@ -27,6 +27,9 @@ type RegistryCredentials struct{ Username, Password string }
 // HeaderRegistryAuth has the credentials of a request to ImageResolve, encoded as in basic authentication.
 const HeaderRegistryAuth = "X-Registry-Credentials"
 
+// HeaderLoginRegistry is set if HeaderRegistryAuth has a namespace's login; see ImageCheckRequest.LoginRegistry.
+const HeaderLoginRegistry = "X-Registry-Login"
+
 // SetHeader sets HeaderRegistryAuth.
 func (c RegistryCredentials) SetHeader(h http.Header) {
 	h.Set(HeaderRegistryAuth, base64.StdEncoding.EncodeToString([]byte(c.Username+":"+c.Password)))

@@ -60,7 +60,7 @@ func (h *apiHandler) logInToRegistry(r *request) (writeResult, error) {
 	response := api.RegistryLoginResponse{Registry: registry}
 	_, err = put(h.Core.Snapshot())
 	if err = cmp.Or(h.storage.checkServersSupport(state.KindFields05), registries.Validate(credentials), err); err == nil {
-		response.OldNodes, err = h.checkRegistryLogin(r.Context(), api.RegistryCheckRequest{Registry: registry, Credentials: credentials})
+		response.OldNodes, err = h.checkRegistryLogin(r.Context(), r.namespace, api.RegistryCheckRequest{Registry: registry, Credentials: credentials})
 	}
 	if err != nil {
 		return writeResult{}, fmt.Errorf("log in to %s: %w", registry, err)
@@ -75,10 +75,10 @@ func (h *apiHandler) logInToRegistry(r *request) (writeResult, error) {
 const maxRegistryChecks, registryCheckTimeout = 2, 10 * time.Second
 
 // checkRegistryLogin has a node log in, because nodes have the registries' certificates and settings.
-// It returns the names of the nodes that are too old for logins.
-func (h *apiHandler) checkRegistryLogin(ctx context.Context, request api.RegistryCheckRequest) (old []string, err error) {
+// It returns the names of the namespace's nodes that are too old for logins.
+func (h *apiHandler) checkRegistryLogin(ctx context.Context, namespace string, request api.RegistryCheckRequest) (old []string, err error) {
 	var able []*cluster.Node
-	for n := range h.Core.Snapshot().Nodes() {
+	for _, n := range nodesOfNamespace(h.Core.Snapshot(), namespace) {
 		switch runtime := n.Drivers["docker"]; {
 		case runtime.Detected && !registries.Supports(n):
 			old = append(old, n.Name)
@@ -87,7 +87,7 @@ func (h *apiHandler) checkRegistryLogin(ctx context.Context, request api.Registr
 		}
 	}
 	slices.Sort(old)
-	err = cluster.Errorf(cluster.CodeRejected, "no node that runs containers is ready to verify the credentials: see `cluster node status`")
+	err = cluster.Errorf(cluster.CodeRejected, "no node that runs containers for namespace %q is ready to verify the credentials: see `cluster node status`", namespace)
 	if len(old) > 0 {
 		err = cluster.NeedsUpgrade("node %s is too old to verify and use the credentials: upgrade it first", old[0])
 	}
@@ -106,6 +106,21 @@ func (h *apiHandler) checkRegistryLogin(ctx context.Context, request api.Registr
 		}
 	}
 	return old, err
+}
+
+// nodesOfNamespace returns the nodes that a namespace's jobs may use, starting with its default pool.
+func nodesOfNamespace(sn *state.Snapshot, namespace string) []*cluster.Node {
+	ns := cmp.Or(sn.Namespace(namespace), new(cluster.Namespace))
+	allows := func(pool string) bool { return ns.Allows(&cluster.Job{NodePool: pool}) == nil }
+	var preferred, others []*cluster.Node
+	for n := range sn.Nodes() {
+		if n.NodePool == ns.DefaultPool() {
+			preferred = append(preferred, n)
+		} else if allows(n.NodePool) || allows(cluster.AllNodePool) {
+			others = append(others, n)
+		}
+	}
+	return append(preferred, others...)
 }
 
 func (h *apiHandler) logOutOfRegistry(r *request) (writeResult, error) {
@@ -138,10 +153,12 @@ func (h *apiHandler) attachRegistryLogin(r *request, sn *state.Snapshot, node cl
 	if api.RegistryCredentialsOf(r.Header) != nil || !registries.Supports(sn.Node(node)) {
 		return nil
 	}
-	credentials, err := registries.Credentials(sn, h.sealer(), r.namespace, registryhost.OfImage(image))
+	registry := registryhost.OfImage(image)
+	credentials, err := registries.Credentials(sn, h.sealer(), r.namespace, registry)
 	if credentials != nil {
 		r.Request = r.Clone(r.Context())
 		credentials.SetHeader(r.Header)
+		r.Header.Set(api.HeaderLoginRegistry, registry)
 	}
 	return err
 }

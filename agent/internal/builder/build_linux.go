@@ -241,7 +241,8 @@ func (b *build) report(ctx context.Context, title string, do func() (cached bool
 	case ctx.Err() != nil:
 		return &buildsession.Failure{Message: context.Cause(ctx).Error(), Step: title, Output: b.lastOutput}
 	case err != nil:
-		return &buildsession.Failure{Message: err.Error(), Step: title, Output: b.lastOutput, MissingImage: image.IsMissing(err)}
+		return &buildsession.Failure{Message: err.Error(), Step: title, Output: b.lastOutput,
+			MissingImage: image.IsMissing(err), LoginRejected: image.IsLoginRejected(err)}
 	case cached:
 		b.session.Report(buildsession.Event{Type: buildsession.EventCached, Step: b.stepNumber})
 	default:

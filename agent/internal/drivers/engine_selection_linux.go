@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -75,6 +76,9 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 	}
 	if err != nil {
 		return nil, err
+	}
+	if o.Logins != nil { // after a switch of engines, the other engine still has its images
+		o.Logins.Dir = filepath.Join(o.Logins.Dir, engineName)
 	}
 	if engineName != docker.EngineBuiltIn {
 		o.Remark = remark

@@ -39,14 +39,15 @@ func (d *Distributor) login(ctx context.Context, key api.ServiceImage, registry 
 	if cluster.CodeOf(err) == cluster.CodeNotFound { // older servers do not have the route
 		return nil, nil
 	}
-	return imageCredentials(found), err
+	return imageCredentials(found, registry), err
 }
 
-func imageCredentials(c *api.RegistryCredentials) *image.Credentials {
+// imageCredentials converts c, which may be nil. loginRegistry is "" for a task's own credentials.
+func imageCredentials(c *api.RegistryCredentials, loginRegistry string) *image.Credentials {
 	if c == nil {
 		return nil
 	}
-	return &image.Credentials{Username: c.Username, Password: c.Password}
+	return &image.Credentials{Username: c.Username, Password: c.Password, LoginRegistry: loginRegistry}
 }
 
 // registryAccess returns the runtime's settings for an image. Unless auth is nil, it replaces the
@@ -85,7 +86,7 @@ func (d *Distributor) serveRegistryCheck(w http.ResponseWriter, request *http.Re
 	ctx, cancel := context.WithTimeout(request.Context(), loginCheckTimeout)
 	defer cancel()
 	var result api.RegistryCheck
-	access, err := d.registryAccess(ctx, asked.Registry+"/any", imageCredentials(&asked.Credentials))
+	access, err := d.registryAccess(ctx, asked.Registry+"/any", imageCredentials(&asked.Credentials, asked.Registry))
 	if err == nil {
 		result.Refused, err = access.LogIn(ctx, asked.Registry)
 	}

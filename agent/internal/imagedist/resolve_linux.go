@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/distribution/reference"
+
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/server/api"
@@ -23,6 +25,7 @@ import (
 type Resolver interface {
 	ResolveImageWith(ctx context.Context, name string, auth *image.Credentials) (image.Resolved, error)
 	RegistryAccess(ctx context.Context, name string) (image.Access, error)
+	CachedImageID(ctx context.Context, ref reference.Named) (string, error)
 }
 
 // SetResolver sets the node's container runtime.
@@ -37,13 +40,15 @@ func (d *Distributor) serveResolve(w http.ResponseWriter, request *http.Request)
 	defer cancel()
 	query := request.URL.Query()
 	found, pushed, err := d.resolve(ctx, cmp.Or(query.Get("namespace"), cluster.DefaultNamespace), query.Get("image"),
-		imageCredentials(api.RegistryCredentialsOf(request.Header)))
+		imageCredentials(api.RegistryCredentialsOf(request.Header), request.Header.Get(api.HeaderLoginRegistry)))
 	if err != nil {
-		code := cluster.CodeOf(err)
+		code, reason := cluster.CodeOf(err), cluster.ErrorImageUnresolved
 		if ctx.Err() != nil {
 			code = cluster.CodeUnavailable
+		} else if image.IsLoginRejected(err) {
+			reason = cluster.ErrorLoginRejected
 		}
-		web.WriteError(w, cluster.ErrorImageUnresolved.Errorf(code, "resolve image %.400q: %w", query.Get("image"), err))
+		web.WriteError(w, reason.Errorf(code, "resolve image %.400q: %w", query.Get("image"), err))
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -80,7 +85,11 @@ func (d *Distributor) resolve(ctx context.Context, namespace, name string, auth 
 	if runtime == nil {
 		return found, false, cluster.Errorf(cluster.CodeRejected, "this node runs no containers")
 	}
-	if d.logins.AllowsCached(ctx, namespace, ref, auth) {
+	id, err := (*runtime).CachedImageID(ctx, ref)
+	if err != nil {
+		return found, false, cluster.Errorf(cluster.CodeUnavailable, "%w", err)
+	}
+	if id == "" || d.logins.AllowsCached(ctx, namespace, ref, id, auth) {
 		found, err = (*runtime).ResolveImageWith(ctx, name, auth)
 		return found, false, err
 	}

@@ -45,7 +45,7 @@ func (d *Distributor) checkForUpdate(ctx context.Context, asked api.ImageCheckRe
 	if err != nil {
 		return status, err
 	}
-	access, err := d.registryAccess(ctx, asked.Image, imageCredentials(asked.Credentials))
+	access, err := d.registryAccess(ctx, asked.Image, imageCredentials(asked.Credentials, asked.LoginRegistry))
 	if err != nil {
 		return status, err
 	}

@@ -79,6 +79,8 @@ type Failure struct {
 	// MissingImage means that a registry lacks an image that the build uses, or denies access to it. Nodes up to
 	// 0.4.0 do not set it.
 	MissingImage bool `json:",omitempty"`
+	// LoginRejected means that the registry of such an image has rejected the namespace's login instead.
+	LoginRejected bool `json:",omitempty"`
 }
 
 func (f *Failure) Error() string { return f.Message }

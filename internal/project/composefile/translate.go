@@ -134,7 +134,7 @@ func (p *Project) Explain(problem project.Problem) project.Problem {
 	found := (&compose.Job{Services: []string{problem.Service}}).Problem(problem.Path, problem.Text, problem.Fatal)
 	key := found.Key
 	switch problem.Service = found.Service(); problem.Code {
-	case project.ProblemImage:
+	case project.ProblemImage, project.ProblemLoginRejected:
 		key = append(key, "image")
 	case project.ProblemBuild:
 		key = append(key, "build")

@@ -188,6 +188,8 @@ func (p *planner) usedImages() (all []project.ImageSource) {
 func (l imageLookup) problem(pinned bool) project.Problem {
 	p := project.Problem{Code: project.ProblemImage, Service: l.Service, Fatal: isNotFound(l.err) && l.Auth == nil}
 	switch {
+	case cluster.ReasonOf(l.err) == cluster.ErrorLoginRejected:
+		p.Code, p.Text = project.ProblemLoginRejected, l.err.Error()
 	case p.Fatal:
 		p.Text = fmt.Sprintf("%v. If the image exists only on this host, run `cluster image push %s`; "+
 			"if it is private, run `cluster registry login %s`", l.err, cluster.ShellWord(l.Name), registryhost.OfImage(l.Name))

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -49,4 +50,11 @@ func TestRunningImageWithOwnCredentialsIsPinnedOnlyByPull(t *testing.T) {
 			t.Errorf("a pull has pinned %q", got)
 		}
 	})
+}
+
+func TestRejectedLoginIsNotAMissingImage(t *testing.T) {
+	p := imageLookup{err: cluster.ErrorLoginRejected.Errorf(cluster.CodeNotFound, "renew the login")}.problem(false)
+	if p.Code != project.ProblemLoginRejected || !p.Fatal || p.Text != "renew the login" {
+		t.Errorf("got %+v", p)
+	}
 }

@@ -25,17 +25,30 @@ func Of(address string) string {
 	return host
 }
 
-// OfImage returns the registry in an image's name.
+// TrimScheme removes the URL scheme that an image's name may have.
+func TrimScheme(name string) string {
+	for _, scheme := range []string{"https://", "http://", "docker://"} {
+		name = strings.TrimPrefix(name, scheme)
+	}
+	return name
+}
+
+// OfImage returns the registry that a node contacts for an image's name. It selects credentials, so a
+// test in driver/image compares it with the node's parser.
 func OfImage(name string) string {
-	if host, _, found := strings.Cut(name, "/"); found && canStartImageName(host) {
+	if host, _, found := strings.Cut(TrimScheme(name), "/"); found && canStartImageName(host) {
 		return Of(host)
 	}
 	return DockerHub
 }
 
+// canStartImageName follows Docker: a repository is in lower case, so Acme/app is on the host Acme.
 func canStartImageName(host string) bool {
-	return strings.ContainsAny(host, ".:") || host == "localhost"
+	return strings.ContainsAny(host, ".:") || host == "localhost" || host != strings.ToLower(host)
 }
+
+// Same reports whether two hosts are one registry.
+func Same(a, b string) bool { return Of(strings.ToLower(a)) == Of(strings.ToLower(b)) }
 
 // Parse is Of for user input. It returns the host in lower case. The error does not repeat the input,
 // which can be a misplaced password.

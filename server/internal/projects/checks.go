@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/registries"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -57,7 +58,7 @@ type checkKey struct {
 
 // check is the schedule of one kind of check for one project.
 type check struct {
-	basis          [2]uint64 // what it was scheduled for; a change makes it due
+	basis          [3]uint64 // what it was scheduled for; a change makes it due
 	due, notBefore time.Time
 	running        bool
 	requested      chan struct{} // closed when a check that started after the request has ended; nil without one
@@ -154,9 +155,9 @@ func (c *Checks) takeDue(sn *state.Snapshot, projects []*Project, now time.Time)
 	}
 	wanted := map[checkKey]bool{}
 	consider := func(p *Project, kind CheckKind) {
-		basis := [2]uint64{p.Version}
+		basis := [3]uint64{p.Version}
 		if kind == CheckImages {
-			basis[1] = sn.MetaIndex(historyKey(p.Key))
+			basis[1], basis[2] = sn.MetaIndex(historyKey(p.Key)), uint64(registries.LastLogin(sn, p.Namespace).UnixMicro())
 		}
 		entry := c.entryLocked(checkKey{p.Key, kind})
 		wanted[checkKey{p.Key, kind}] = true
@@ -184,7 +185,7 @@ func (c *Checks) takeDue(sn *state.Snapshot, projects []*Project, now time.Time)
 	}
 	maps.DeleteFunc(c.all, func(key checkKey, entry *check) bool {
 		// A request can be for settings that are newer than sn. Their change wakes the loop again.
-		if gone := !wanted[key] && !entry.running; gone && (entry.requested == nil || entry.basis != [2]uint64{}) {
+		if gone := !wanted[key] && !entry.running; gone && (entry.requested == nil || entry.basis != [3]uint64{}) {
 			entry.release()
 			return true
 		}

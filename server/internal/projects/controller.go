@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
+	"github.com/cluster/cluster/server/internal/registries"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 )
@@ -72,7 +73,7 @@ func (c *controller) round(ctx context.Context) error {
 	defer interrupt()
 	c.Checks.onChange(interrupt)
 	sn, now := c.Store.Snapshot(), time.Now()
-	projects, keys := c.load(sn), WatchKeys()
+	projects, keys := c.load(sn), append(WatchKeys(), registries.Changed())
 	wake := c.startChecks(ctx, sn, projects, now)
 	for _, p := range projects {
 		s := nextStep(sn, p, now, c.ClusterTime(), NewID(rand.Text()))

@@ -34,7 +34,10 @@ func (c *controller) withCredentials(r api.ImageCheckRequest, sn *state.Snapshot
 			}
 		}
 	}
-	r.Credentials, _ = registries.Credentials(sn, c.Sealer, r.Namespace, registryhost.OfImage(r.Image))
+	registry := registryhost.OfImage(r.Image)
+	if r.Credentials, _ = registries.Credentials(sn, c.Sealer, r.Namespace, registry); r.Credentials != nil {
+		r.LoginRegistry = registry
+	}
 	return r
 }
 
@@ -45,6 +48,6 @@ func preferLoginNodes(nodes []*cluster.Node, r *api.ImageCheckRequest) []*cluste
 	if r.Credentials != nil && len(able) > 0 {
 		return able
 	}
-	r.Credentials = nil
+	r.Credentials, r.LoginRegistry = nil, ""
 	return nodes
 }

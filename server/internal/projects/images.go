@@ -13,8 +13,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/syncjob"
+	"github.com/cluster/cluster/internal/text/registryhost"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects/imageupdate"
+	"github.com/cluster/cluster/server/internal/registries"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 )
@@ -133,6 +135,7 @@ func (c *controller) checkImages(ctx context.Context, d dueCheck) checkResult {
 	if d.requested != nil {
 		maxAge = 0
 	}
+	maxAge = min(maxAge, time.Since(registries.LastLogin(sn, p.Namespace))) // older results lack the login
 	_, isProblem := p.ImageCheckFailure(time.Now())
 	jobs := JobsByProject(sn, p.Namespace)
 	inNamespace := deployedImages(sn, c.Open, slices.Concat(slices.Collect(maps.Values(jobs))...))
@@ -177,7 +180,7 @@ func (c *controller) checkImage(ctx context.Context, r api.ImageCheckRequest, di
 		(digest == "" || digest == old.result.Digest || slices.Contains(old.request.Deployed, digest)) {
 		return old.result
 	}
-	registry, _, _ := strings.Cut(r.Image, "/")
+	registry := registryhost.OfImage(r.Image)
 	if until := cache.paused[registry]; until.After(now) {
 		return api.ImageCheck{Error: "registry " + registry + " limits requests until " + until.UTC().Format("2006-01-02 15:04 UTC")}
 	}

@@ -230,7 +230,7 @@ func (r *reconciler) sync() step {
 	}
 	trigger, last, target := api.TriggerValues, r.LastRun(api.RunSync), r.target(r.sn)
 	switch rejected, due := r.retriedRejection(target); {
-	case rejected != nil && r.reached(due):
+	case rejected != nil && r.reached(rejectionRetryTime(r.sn, r.Namespace, rejected, due)):
 		trigger = api.TriggerRetry
 	case !r.wantsSync():
 		return step{}

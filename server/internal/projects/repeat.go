@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/registries"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 )
@@ -92,6 +93,14 @@ func (p *Project) retriedRejection(target Target) (*Run, time.Time) {
 	}
 	lasted := last.EndTime.Sub(cmp.Or(last.Since, last.EndTime))
 	return last, last.EndTime.Add(min(max(lasted/3, minRejectionDelay), maxRejectionDelay))
+}
+
+// rejectionRetryTime brings a retry forward to a registry login that the rejected sync may have lacked.
+func rejectionRetryTime(sn *state.Snapshot, namespace string, rejected *Run, due time.Time) time.Time {
+	if login := registries.LastLogin(sn, namespace); login.After(rejected.CreateTime) {
+		return earliest(due, login)
+	}
+	return due
 }
 
 // forgetRepetitions drops the earlier retries of a rejection and the skipped syncs, so that they do not push the

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/text/registryhost"
@@ -47,6 +48,17 @@ func List(sn *state.Snapshot, namespace string) (all []api.RegistryListStub) {
 		}
 	}
 	return all
+}
+
+// LastLogin returns when a namespace has last logged in to a registry, or the zero time.
+func LastLogin(sn *state.Snapshot, namespace string) (last time.Time) {
+	for _, value := range sn.Metas(metakey.RegistryLoginPrefix + namespace + "/") {
+		var stored login
+		if json.Unmarshal(value, &stored) == nil && time.Unix(0, stored.ModifyTime).After(last) {
+			last = time.Unix(0, stored.ModifyTime)
+		}
+	}
+	return last
 }
 
 // Credentials decrypts a login. It returns nil if there is none.

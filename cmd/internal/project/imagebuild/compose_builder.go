@@ -63,6 +63,8 @@ type BuildError struct {
 	Transient bool
 	// MissingImage means that a registry does not have a base image, at least not yet.
 	MissingImage bool
+	// LoginRejected means that the registry of a base image has rejected the namespace's login.
+	LoginRejected bool
 }
 
 func (e *BuildError) Error() string { return e.Problem.String() }
@@ -90,7 +92,7 @@ func (b *ComposeBuilder) build(ctx context.Context, s types.ServiceConfig) error
 	if _, located := errors.AsType[*BuildError](err); err != nil && !located {
 		problem := b.Project.Explain(project.Problem{Code: project.ProblemBuild, Service: s.Name, Text: err.Error()})
 		failure, failed := errors.AsType[*buildsession.Failure](err)
-		err = &BuildError{Problem: problem, MissingImage: failed && failure.MissingImage,
+		err = &BuildError{Problem: problem, MissingImage: failed && failure.MissingImage, LoginRejected: failed && failure.LoginRejected,
 			Transient: cluster.CodeOf(err) == cluster.CodeUnavailable || errors.As(err, new(transientError))}
 	}
 	if err != nil {

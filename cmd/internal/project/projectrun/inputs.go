@@ -68,12 +68,17 @@ func (r *run) noteInputs(d deployment, files *sourceFiles) (held bool) {
 // causeOf returns what a rejection can await, or "". Files that could not be read await nothing.
 func (r *run) causeOf(err error) api.RejectionCause {
 	build, isBuild := asBuildError(err)
+	hasProblem := func(code project.ProblemCode) bool {
+		return slices.ContainsFunc(problemsOf(err), func(p project.Problem) bool { return p.Code == code })
+	}
 	switch {
 	case r.spec.Kind == api.RunSync && errors.As(err, new(*submoduleError)): // the project may get access to it
 		return api.CauseCluster
-	case r.spec.Kind != api.RunSync || r.inputs.invalid || isBuild && !build.MissingImage || errors.Is(err, deploy.ErrNoServices):
+	case r.spec.Kind != api.RunSync || r.inputs.invalid || isBuild && !build.MissingImage && !build.LoginRejected || errors.Is(err, deploy.ErrNoServices):
 		return ""
-	case isBuild, slices.ContainsFunc(problemsOf(err), func(p project.Problem) bool { return p.Code == project.ProblemImage }):
+	case isBuild && build.LoginRejected, hasProblem(project.ProblemLoginRejected): // waiting for CI does not help
+		return api.CauseCluster
+	case isBuild, hasProblem(project.ProblemImage):
 		return api.CauseImage
 	case r.inputs.digest != "" || cluster.CodeOf(err) == cluster.CodeForbidden:
 		return api.CauseCluster

@@ -63,6 +63,8 @@ func TestOnlyRejectionsWithOutsideCausesAreRetried(t *testing.T) {
 		"missing image":      {inputs{digest: "d"}, refusal(project.ProblemImage), api.CauseImage},
 		"missing base image": {inputs{digest: "d"}, &imagebuild.BuildError{MissingImage: true}, api.CauseImage},
 		"failed build":       {inputs{digest: "d"}, &imagebuild.BuildError{}, ""},
+		"rejected login":     {inputs{}, refusal(project.ProblemLoginRejected), api.CauseCluster},
+		"login of a build":   {inputs{digest: "d"}, &imagebuild.BuildError{LoginRejected: true}, api.CauseCluster},
 		"port in use":        {inputs{digest: "d"}, refusal(project.ProblemPortInUse), api.CauseCluster},
 		"unsupported key":    {inputs{digest: "d", invalid: true}, refusal(""), ""},
 		"unreadable files":   {inputs{}, errors.New("invalid YAML"), ""},
