@@ -185,7 +185,7 @@ func (e *Edit) RecordDeployment(by string, r api.ProjectRevisionRequest) {
 	if to := e.history.find(r.RollbackTo); to != nil {
 		next = api.ProjectRevision{By: by, RollbackTo: to.Number, Source: to.Source, Location: to.Location, Commit: to.Commit, UploadID: to.UploadID}
 		if e.Source() == api.SourceGit {
-			e.HeldCommit = e.Fetch.Head
+			e.HeldCommit = e.commitToHold()
 		}
 	}
 	for i := range e.Runs {

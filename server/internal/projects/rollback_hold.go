@@ -5,6 +5,8 @@
 package projects
 
 import (
+	"cmp"
+
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
@@ -16,6 +18,17 @@ const maxHeldPlans = 3
 
 // plansHeldCommit reports whether the run is such a plan. Users start all other ones.
 func (r *Run) plansHeldCommit() bool { return r.Kind == api.RunDiff && r.Trigger == api.TriggerCommit }
+
+// commitToHold returns the commit that a rollback undoes: the newest one, unless that was rejected. It can then
+// be a fix that waits for its image, or a mistake whose revert would bring the deployed files back.
+func (e *Edit) commitToHold() string {
+	last, deployed := e.LastRun(api.RunSync), e.history.newest()
+	commit := cmp.Or(deployed.LaterCommit, deployed.Commit)
+	if last == nil || last.State != api.RunRejected || last.Target.Commit != e.Fetch.Head || commit == nil {
+		return e.Fetch.Head
+	}
+	return cmp.Or(e.HeldCommit, commit.Hash)
+}
 
 // holdsRollback reports whether the run is an automatic sync, and the jobs are still those of a rollback.
 func (p *Project) holdsRollback(sn *state.Snapshot, run *Run) bool {

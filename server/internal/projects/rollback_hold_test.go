@@ -13,6 +13,10 @@ func (w *world) rollBack(inputs string) {
 	w.push("c2")
 	w.submit(shop, "web", "web:2")
 	w.reportInputs(inputs, succeeded)
+	w.revertWeb()
+}
+
+func (w *world) revertWeb() {
 	w.submit(shop, "web", "web:earlier")
 	w.edit(shop, func(e *Edit) error { e.RecordDeployment("Ada", api.ProjectRevisionRequest{RollbackTo: 1}); return nil })
 	w.pass(time.Second)
@@ -96,5 +100,34 @@ func TestLostCommitDoesNotBlockSyncs(t *testing.T) {
 		}
 		w.reportInputs("other files", succeeded)
 		w.expectSync(api.SyncInSync, "")
+	})
+}
+
+func TestRollbackHoldsTheDeployedCommitAndNotARejectedOne(t *testing.T) {
+	rejectThenRollBack := func(w *world, cause api.RejectionCause) {
+		w.addShop()
+		w.push("c2")
+		w.submit(shop, "web", "web:2")
+		w.reportInputs("files", succeeded)
+		w.push("c3")
+		w.reportInputs("other files", api.ProjectRunResult{State: api.RunRejected, Awaits: cause})
+		w.revertWeb()
+	}
+	t.Run("a typo is reverted", func(t *testing.T) {
+		inWorld(t, func(w *world) {
+			rejectThenRollBack(w, "")
+			w.push("revert")
+			w.reportInputs("files", succeeded)
+			w.expectSync(api.SyncOutOfSync, "rolled back to revision 1")
+		})
+	})
+	t.Run("the image of a fix arrives", func(t *testing.T) {
+		inWorld(t, func(w *world) {
+			rejectThenRollBack(w, api.CauseImage)
+			w.pass(minRejectionDelay)
+			w.submit(shop, "web", "web:3")
+			w.reportInputs("other files", succeeded)
+			w.expectSync(api.SyncInSync, "")
+		})
 	})
 }
