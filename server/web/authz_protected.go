@@ -42,7 +42,8 @@ func (r *request) authorizeProtected(sn *state.Snapshot, resource acl.Resource) 
 		if err != nil {
 			return err
 		}
-		return protectedError(fmt.Sprintf("variable %.128q", resource.Variable), reason, "a policy with that path")
+		return protectedError(fmt.Sprintf("variable %.128q", resource.Variable), reason,
+			`a policy with that path and the capabilities "read", "write" and "destroy"`)
 	case api.CreateVolume, api.WriteVolume, api.DeleteVolume:
 		id, _ := cluster.ParseID(strings.ToLower(r.arg))
 		name := r.query.Get("name") // of an adopted copy

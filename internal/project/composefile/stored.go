@@ -62,11 +62,14 @@ func (s *storedItems) path(name string) string {
 	return filepath.Clean((&projectdir.Files{Dir: s.dir}).Path(name))
 }
 
-// find returns the key of a file's item, or "", and notes that it is used.
+// find returns the key of a file's item, or "", and notes that it is used. An empty item only replaces a missing file.
 func (s *storedItems) find(name string) string {
 	key := s.keys[s.path(name)]
+	if key != "" && s.items[key] == "" && !s.isMissing(name) { // that is how an item is removed
+		return ""
+	}
 	s.used[key] = true
-	if base := filepath.Base(name); key == "" && s.values[base] != "" && strings.Contains(base, ".") && s.path(base) == s.path(name) {
+	if base := filepath.Base(name); key == "" && s.values[base] != "" && isFileName(base) && s.path(base) == s.path(name) {
 		s.mistyped = lists.AppendUnique(s.mistyped, base)
 	}
 	return key

@@ -59,11 +59,12 @@ func isRelativeBind(v types.ServiceVolumeConfig) bool {
 	return v.Type == types.VolumeTypeBind && !filepath.IsAbs(v.Source) && !strings.HasPrefix(v.Source, "~")
 }
 
-// isFileName reports whether a path has an extension that directories rarely have.
+// isFileName reports whether a path has an ending that directories rarely have.
 func isFileName(name string) bool {
 	base := filepath.Base(name)
 	extension := filepath.Ext(base)
-	return base == dotenv.DotEnv || extension != base && strings.Trim(extension, ".d0123456789") != ""
+	return base == dotenv.DotEnv || strings.HasSuffix(base, "file") && base != strings.ToLower(base) || // such as Caddyfile
+		extension != base && strings.Trim(extension, ".d0123456789") != ""
 }
 
 // expandDirectories replaces each read-only mount of a missing directory with mounts of the files stored in it.

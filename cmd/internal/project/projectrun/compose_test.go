@@ -194,6 +194,7 @@ func TestMisleadingStoredFilesAreReported(t *testing.T) {
 		{"env_file: [{path: opt.env, required: false}]", map[string]string{"opt.env": "A=1"}, "store it as ./opt.env"},
 		{"env_file: env/app", map[string]string{"./env/app": "A=new", "env/app": "A=old"}, "./env/app and env/app have the same path"},
 		{"env_file: env/app", map[string]string{"./env/app": "A=new", "env/app": ""}, ""},
+		{"volumes: ['./Caddyfile:/etc/caddy/Caddyfile']", map[string]string{"Caddyfile": "text"}, "store it as ./Caddyfile"},
 		{"command: x", map[string]string{"./removed.env": ""}, ""},
 	} {
 		r := newTestRun(t, writeSource(t, "compose.yaml", web+"    "+c.service), api.ProjectRunSpec{Env: c.items})
@@ -206,4 +207,9 @@ func TestMisleadingStoredFilesAreReported(t *testing.T) {
 			t.Errorf("%s with %v: got %s, want %q", c.service, c.items, problems, c.want)
 		}
 	}
+}
+
+func TestEmptyStoredFileDoesNotHideACommittedOne(t *testing.T) {
+	_, b := openStored(t, map[string]string{"./app.env": ""}, "app.env", "A=committed", "compose.yaml", web+"    env_file: app.env")
+	expectItems(t, b, map[string]string{"shop-web": "committed"})
 }
