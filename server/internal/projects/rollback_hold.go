@@ -6,13 +6,14 @@ package projects
 
 import (
 	"cmp"
+	"fmt"
 
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 )
 
-// maxHeldPlans is the number of interruptions after which a sync no longer waits for that plan. The
+// maxHeldPlans is the number of interruptions after which a sync waits for a user instead. The
 // repository may have lost the commit.
 const maxHeldPlans = 3
 
@@ -74,7 +75,8 @@ func (r *reconciler) awaitHeldPlan(run *Run) (_ step, waits bool) {
 	case r.Interruptions < maxHeldPlans:
 		return finishing(run, interrupted("read commit %s, which was rolled back: %s", api.ShortHash(r.HeldCommit), plan.Message)), true
 	}
-	return step{}, false
+	return finishing(run, api.ProjectRunResult{State: api.RunWaiting, Message: fmt.Sprintf("commit %s, which was rolled back, cannot be read, "+
+		"so the new one may have the same files: review it with `%s`, and deploy it with `%s`", api.ShortHash(r.HeldCommit), r.Command("diff"), r.Command("sync"))}), true
 }
 
 // repeatsRollback reports whether a run has found the inputs of the commit that was rolled back.

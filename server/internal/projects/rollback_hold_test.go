@@ -85,7 +85,7 @@ func TestRollbackHoldsAfterARejectedCommitIsReverted(t *testing.T) {
 	})
 }
 
-func TestLostCommitDoesNotBlockSyncs(t *testing.T) {
+func TestLostCommitMakesTheSyncWaitForAUser(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.rollBack("")
 		w.push("rewritten")
@@ -98,6 +98,9 @@ func TestLostCommitDoesNotBlockSyncs(t *testing.T) {
 			w.expectSync(api.SyncFailed, "which was rolled back: no such commit")
 			w.pass(retryBackoff.Delay(w.project().Interruptions))
 		}
+		w.pass(time.Hour)
+		w.expectSync(api.SyncWaiting, "cluster project sync")
+		w.request(api.ProjectRunRequest{Kind: api.RunSync})
 		w.reportInputs("other files", succeeded)
 		w.expectSync(api.SyncInSync, "")
 	})
