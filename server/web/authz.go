@@ -179,7 +179,7 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 		within = cluster.AllNamespaces
 	}
 	if p.authorizer.May(r.route.Needs, resource) || r.isACLFiltered() && p.authorizer.Some(r.route.Needs, within) {
-		return r.authorizeProtected(sn, resource)
+		return h.authorizeProtected(r, sn, resource)
 	}
 	switch r.route { // the handlers check each object
 	case api.ServicesList, api.ServiceRead:

@@ -32,13 +32,17 @@ func protectedError(object, reason, remedy string) error {
 
 // authorizeProtected denies a route that would change a protected variable or volume. The caller has the
 // route's capability.
-func (r *request) authorizeProtected(sn *state.Snapshot, resource acl.Resource) error {
+func (h *handlerBase) authorizeProtected(r *request, sn *state.Snapshot, resource acl.Resource) error {
 	switch r.route.Needs {
 	case api.WriteVariable, api.DestroyVariable:
 		if !r.isLimited(r.route.Needs, resource) {
 			return nil
 		}
-		reason, err := projects.NewProtection(sn, resource.Namespace, r.authorizer).Variable(path.Clean(resource.Variable))
+		protection, err := projects.NewProtection(sn, h.variables.keys.Open, resource.Namespace, r.authorizer)
+		if err != nil {
+			return err
+		}
+		reason, err := protection.Variable(path.Clean(resource.Variable))
 		if err != nil {
 			return err
 		}
@@ -50,19 +54,22 @@ func (r *request) authorizeProtected(sn *state.Snapshot, resource acl.Resource) 
 		if v := sn.Volume(id); v != nil && strings.Contains(r.route.Path, "{volume}") {
 			name = v.Name
 		}
-		return r.authorizeVolume(sn, r.route.Needs, &cluster.Volume{Namespace: resource.Namespace, ID: id, Name: name})
+		return h.authorizeVolume(r, sn, r.route.Needs, &cluster.Volume{Namespace: resource.Namespace, ID: id, Name: name})
 	}
 	return nil
 }
 
 // authorizeVolume denies a capability on a protected volume, which need not exist. Its ID or name can be zero.
-func (r *request) authorizeVolume(sn *state.Snapshot, c api.Capability, v *cluster.Volume) error {
+func (h *handlerBase) authorizeVolume(r *request, sn *state.Snapshot, c api.Capability, v *cluster.Volume) error {
 	write := c != api.ReadVolume
 	if v.ID.IsZero() && v.Name == "" || !r.isLimited(c, acl.Resource{Namespace: v.Namespace}) || v.Name != "" && r.authorizer.Volume(v.Name, write) {
 		return nil
 	}
-	protection, name := projects.NewProtection(sn, v.Namespace, r.authorizer), v.Name
-	reason := protection.Volume(name, write)
+	protection, err := projects.NewProtection(sn, h.variables.keys.Open, v.Namespace, r.authorizer)
+	if err != nil {
+		return err
+	}
+	name, reason := v.Name, protection.Volume(v.Name, write)
 	for n := range sn.Nodes() {
 		for _, old := range volumes.OldCopies(sn, n) { // its ID brings it back
 			if old.ID == v.ID && old.Namespace == v.Namespace && reason == "" {

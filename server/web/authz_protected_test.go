@@ -72,6 +72,26 @@ func TestManageProjectsCannotChangeTheValuesOfAProjectWithOptIns(t *testing.T) {
 	w.expect("manager", "PUT /v1/var/kube/secret/db", someItems, 403, notCovered)
 }
 
+func TestManageProjectsCannotPrepareWhatASyncWithOptInsDeploysAgain(t *testing.T) {
+	w := newManagedAPI(t)
+	data, external := "PUT /v1/backup/volume/"+w.addVolume("shop_data", "")+"/policy", "PUT /v1/backup/volume/"+w.addVolume("external", "")+"/policy"
+	const noPolicy = `{"Policy": null}`
+	w.expect("", "PUT /v1/project/shop", `{"Settings": {`+shopGit+`, "Allow": ["devices"]}}`, 200, "")
+	w.expect("", "PUT /v1/jobs", mounting(shopJob("shop-web", "default", withDisk), "shop_data", false), 200, "")
+	w.expect("", "PUT /v1/var/compose/shop", `{"Items": {"record": "{\"Format\": 1, \"Volumes\": [\"shop_data\"]}"}}`, 200, "")
+	w.expect("", "PUT /v1/project/shop/revisions", "{}", 204, "")
+	for _, change := range [][2]string{{"PUT /v1/jobs", shopJob("shop-web", "default", "")}, {"DELETE /v1/job/shop-web?purge=true", ""}} {
+		w.expect("manager", change[0], change[1], 200, "")
+		w.expect("manager", "PUT /v1/project/shop/revisions", "{}", 204, "")
+		w.expect("manager", data, noPolicy, 403, "the opt-in devices")
+		w.expect("manager", "PUT /v1/var/nomad/jobs/shop-web/app", someItems, 403, "the opt-in devices")
+		w.expect("manager", "PUT /v1/var/nomad/jobs/shop-website", someItems, 200, "")
+		w.expect("manager", external, noPolicy, 200, "")
+	}
+	w.expect("", "PUT /v1/project/shop", `{"Settings": {`+shopGit+`, "Allow": ["devices", "other_projects"]}}`, 200, "")
+	w.expect("manager", external, noPolicy, 403, notCovered) // the removed job may have mounted it
+}
+
 func TestManageProjectsCannotUseARegisteredDirectory(t *testing.T) {
 	w := newManagedAPI(t)
 	media, data := w.addVolume("media", "/srv/media"), w.addVolume("data", "")

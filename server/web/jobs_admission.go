@@ -140,7 +140,7 @@ func (h *apiHandler) admitVolumes(r *request, job *cluster.Job) error {
 					return cluster.Errorf(cluster.CodeForbidden, "Permission denied: group %q uses host volume %.128q, which requires a policy with host_volume %.128q { policy = %q }, unless it is created first with `cluster volume create` and the caller has the permission %q",
 						g.Name, source, source, need, acl.PhraseFor(api.WriteVolume))
 				}
-				if err := r.authorizeVolume(sn, capability, &cluster.Volume{Namespace: job.Namespace, Name: source}); err != nil {
+				if err := h.authorizeVolume(r, sn, capability, &cluster.Volume{Namespace: job.Namespace, Name: source}); err != nil {
 					return err
 				}
 				if !volume.PerAlloc {

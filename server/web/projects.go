@@ -211,7 +211,11 @@ func (h *projectHandler) checkProjectOwner(r *request, owner api.ProjectOwner, f
 	}
 	missing := projects.MissingPermission(sn, r.project(), format, authorizer)
 	if missing == nil && len(allow) == 0 && projects.MissingPermission(sn, r.project(), format, authorizer.Explicit()) != nil {
-		return protectedError(fmt.Sprintf("project %.70q", r.arg), projects.NewProtection(sn, r.namespace, authorizer).Project(r.arg), "a policy for that project")
+		protection, err := projects.NewProtection(sn, h.variables.keys.Open, r.namespace, authorizer)
+		if err != nil {
+			return err
+		}
+		return protectedError(fmt.Sprintf("project %.70q", r.arg), protection.Project(r.arg), "a policy with the project's variables and volumes")
 	}
 	if missing == nil {
 		return nil

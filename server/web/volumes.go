@@ -165,7 +165,7 @@ func (h *storageHandler) checkVolume(r *request, v *cluster.Volume) (*cluster.Vo
 	if v.Backup != nil {
 		v.Backup.Host = nil
 	}
-	return v, cmp.Or(h.admitRunVolume(r, v), r.authorizeVolume(h.Core.Snapshot(), r.route.Needs, v))
+	return v, cmp.Or(h.admitRunVolume(r, v), h.authorizeVolume(r, h.Core.Snapshot(), r.route.Needs, v))
 }
 
 func (h *storageHandler) createVolume(r *request) (writeResult, error) {

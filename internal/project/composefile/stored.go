@@ -226,7 +226,7 @@ func (p *Project) checkStoredKeys() {
 	for _, key := range slices.Sorted(maps.Keys(s.items)) {
 		if IsFileItem(key) && s.items[key] != "" && !s.used[s.keys[s.path(key)]] {
 			p.Warnings = append(p.Warnings, "the stored file "+key+" is not used: name it by the path that an env_file, label_file, secret, config or "+
-				"bind mount has, relative to the project's directory, or empty it with `"+key+"=`")
+				"bind mount has, relative to the project's directory (a file in a missing directory needs :ro), or empty it with `"+key+"=`")
 		}
 	}
 }

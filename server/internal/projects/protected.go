@@ -6,6 +6,7 @@ package projects
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/shares"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/vars"
 )
 
 // Protection is what one caller must not change in a namespace. Its methods return the reason, or "" if
@@ -26,7 +28,17 @@ type Protection struct {
 	namespace   string
 	directories map[string]bool // the names of registered volumes
 	jobs        []protectedJob
-	optIns      []*Project // the projects that have any
+	optIns      []optInProject
+}
+
+// optInProject is a project with opt-ins. Anyone who may submit jobs can remove its jobs, and have a sync
+// deploy them again, so what they use stays protected without them.
+type optInProject struct {
+	*Project
+	reason      string
+	volumes     []string // of its records
+	withSecrets []string // the IDs of the jobs whose variables its records list
+	removed     []string // the IDs of the jobs whose deployed version is gone
 }
 
 const registeredReason = "it is a registered host directory or share"
@@ -34,11 +46,12 @@ const registeredReason = "it is a registered host directory or share"
 // protectedJob is a version of a job that the caller could not have submitted.
 type protectedJob struct {
 	*cluster.Job
-	reason string
+	reason  string
+	byOptIn bool // only because of its project's opt-ins
 }
 
 // NewProtection finds the jobs and projects that have more access to hosts than the caller's own jobs can get.
-func NewProtection(sn *state.Snapshot, namespace string, caller *acl.Authorizer) *Protection {
+func NewProtection(sn *state.Snapshot, open vars.Open, namespace string, caller *acl.Authorizer) (*Protection, error) {
 	p := &Protection{sn: sn, namespace: namespace, directories: map[string]bool{}}
 	for v := range sn.Volumes(namespace) {
 		if shares.IsRegistered(v) {
@@ -49,16 +62,65 @@ func NewProtection(sn *state.Snapshot, namespace string, caller *acl.Authorizer)
 	for job := range sn.Jobs(namespace, "") {
 		for _, version := range activeVersions(sn, job) {
 			if version.HostAccess == cluster.HostAccessApproved && !isOperator {
-				p.jobs = append(p.jobs, protectedJob{version, fmt.Sprintf("job %q, whose host access an operator has approved", job.ID)})
+				p.jobs = append(p.jobs, protectedJob{Job: version, reason: fmt.Sprintf("job %q, whose host access an operator has approved", job.ID)})
 			} else if name := p.hostVolumeOf(version, caller); name != "" {
-				p.jobs = append(p.jobs, protectedJob{version, fmt.Sprintf("job %q, which mounts the host directory or share %q", job.ID, name)})
+				p.jobs = append(p.jobs, protectedJob{Job: version, reason: fmt.Sprintf("job %q, which mounts the host directory or share %q", job.ID, name)})
 			}
 		}
 	}
-	if !isOperator {
-		p.optIns = slices.DeleteFunc(All(sn, namespace), func(one *Project) bool { return one.Settings == nil || len(one.Settings.Allow) == 0 })
+	for _, one := range All(sn, namespace) {
+		if !isOperator && one.Settings != nil && len(one.Settings.Allow) > 0 {
+			if err := p.addOptInProject(one, open); err != nil {
+				return nil, err
+			}
+		}
 	}
-	return p
+	return p, nil
+}
+
+func (p *Protection) addOptInProject(one *Project, open vars.Open) error {
+	found := optInProject{Project: one, reason: fmt.Sprintf("project %q, which has the opt-in %s", one.Name, one.Settings.Allow[0])}
+	deployed := map[string]api.ProjectJobVersion{} // by the last sync, or since: the caller can add revisions
+	revisions := slices.SortedFunc(slices.Values(ReadHistory(p.sn, one.Key).Revisions), func(a, b Revision) int { return cmp.Compare(b.Number, a.Number) })
+	for _, r := range revisions {
+		if maps.Copy(deployed, r.Jobs); r.Source != api.SourceCLI && r.RollbackTo == 0 {
+			break
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(deployed)) {
+		if job := p.sn.JobVersion(p.namespace, id, deployed[id].Version); job != nil && versionOf(job) == deployed[id] {
+			p.jobs = append(p.jobs, protectedJob{Job: job, reason: found.reason, byOptIn: true})
+		} else {
+			found.removed = append(found.removed, id)
+		}
+	}
+	for _, name := range []string{one.Name, kube.EngineName(one.Name)} {
+		v, err := vars.Get(p.sn, open, p.namespace, project.RecordPath(name))
+		if err != nil {
+			return err
+		}
+		if v != nil {
+			record, _ := project.DecodeRecord(v.Items[recordItem]) // a user's own variable has no entries
+			found.volumes = append(found.volumes, volumesOf(record)...)
+			found.withSecrets = append(found.withSecrets, record.WithSecrets...)
+		}
+	}
+	p.optIns = append(p.optIns, found)
+	return nil
+}
+
+// mayMount reports whether a sync can mount the volume.
+func (o optInProject) mayMount(name string) bool {
+	// Job files have no record of their volumes, and this opt-in alone gives no access to hosts.
+	mountsAny := len(o.removed) > 0 && len(o.Settings.Allow) > 1 && slices.Contains(o.Settings.Allow, api.OptInOtherProjects)
+	return mountsAny || slices.Contains(o.volumes, name)
+}
+
+// mayRead reports whether the variable is that of one of its jobs, which need not exist.
+func (o optInProject) mayRead(path string) bool {
+	return slices.ContainsFunc(slices.Concat(o.removed, o.withSecrets), func(id string) bool {
+		return path == "nomad/jobs" || strings.HasPrefix(path+"/", project.VariablePath(id)+"/")
+	})
 }
 
 // activeVersions returns the versions of a job that run, or that can start without being submitted again.
@@ -118,6 +180,11 @@ func (p *Protection) Volume(name string, write bool) string {
 	if p.directories[name] {
 		return registeredReason
 	}
+	for _, one := range p.optIns {
+		if write && name != "" && one.mayMount(name) {
+			return "it can be used by " + one.reason
+		}
+	}
 	for _, job := range p.jobs {
 		for i := range job.TaskGroups {
 			for _, v := range job.TaskGroups[i].Volumes {
@@ -145,8 +212,8 @@ func (p *Protection) Variable(path string) (string, error) {
 		return path == api.ProjectVariablePath(name) || recordOf(path) == project.RecordPath(name) || recordOf(path) == project.RecordPath(kube.EngineName(name))
 	}
 	for _, one := range p.optIns {
-		if isOf(one.Name) || isObject && (one.Settings.Format == api.FormatKubernetes || slices.ContainsFunc(Jobs(p.sn, one.Key), isFromManifest)) {
-			return fmt.Sprintf("it is used by project %q, which has the opt-in %s", one.Name, one.Settings.Allow[0]), nil
+		if isOf(one.Name) || one.mayRead(path) || isObject && one.hasManifests() {
+			return "it is used by " + one.reason, nil
 		}
 	}
 	for _, job := range p.jobs {
@@ -156,6 +223,10 @@ func (p *Protection) Variable(path string) (string, error) {
 		}
 	}
 	return "", nil
+}
+
+func (o optInProject) hasManifests() bool {
+	return o.Settings.Format == api.FormatKubernetes || o.newestRun(func(r *Run) bool { return r.Format == api.FormatKubernetes }) != nil
 }
 
 func isFromManifest(job *cluster.Job) bool {
@@ -176,10 +247,10 @@ func (p *Protection) isReadBy(job *cluster.Job, path string) (bool, error) {
 	return false, nil
 }
 
-// Project returns why the caller could not sync the project's jobs.
+// Project returns why the caller could not sync the project's jobs, even without its opt-ins.
 func (p *Protection) Project(name string) string {
 	for _, job := range p.jobs {
-		if syncjob.ProjectOf(job.Job) == name {
+		if syncjob.ProjectOf(job.Job) == name && !job.byOptIn {
 			return "it has " + job.reason
 		}
 	}
