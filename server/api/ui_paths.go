@@ -5,6 +5,7 @@ package api
 import (
 	"cmp"
 	"net/url"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -19,6 +20,32 @@ func AllocationPage(id cluster.ID) string { return "/ui/allocations/" + id.Strin
 
 // NodePage returns the path of a node's page in the web UI.
 func NodePage(id cluster.ID) string { return "/ui/clients/" + id.String() }
+
+// A LogPage selects the lines that the web UI's log page shows. Either Job or Project is set.
+type LogPage struct {
+	Namespace    string // "" is the default namespace
+	Job          string
+	Project      string
+	Task         string    // "" selects all tasks
+	Since, Until time.Time // the zero time leaves that end open
+	Grep         string    // a regular expression; "" selects all lines
+}
+
+// Path returns the page's path, with its query.
+func (p LogPage) Path() string {
+	query := url.Values{"namespace": {cmp.Or(p.Namespace, cluster.DefaultNamespace)}}
+	for name, value := range map[string]string{"job": p.Job, "project": p.Project, "task": p.Task, "grep": p.Grep} {
+		if value != "" {
+			query.Set(name, value)
+		}
+	}
+	for name, t := range map[string]time.Time{"since": p.Since, "until": p.Until} {
+		if !t.IsZero() {
+			query.Set(name, t.UTC().Format(time.RFC3339Nano))
+		}
+	}
+	return "/ui/logs?" + query.Encode()
+}
 
 // HomePage returns the page that a request for the root path is redirected to. It keeps the query,
 // which can have a one-time token.
