@@ -88,6 +88,13 @@ const (
 	HealthcheckPasses = "It passes the HEALTHCHECK of its image again"
 )
 
+// The stored Message of the EventRestarting of a task that its host has interrupted. Servers compare the
+// whole text.
+const (
+	HostRebooted    = "The host rebooted"
+	HostStoppedTask = "The host stopped the task"
+)
+
 // IsChildOOMKill reports whether the event is an OOM kill of a process in a task that keeps running.
 func (e *TaskEvent) IsChildOOMKill() bool {
 	return e.Type == EventHookMessage && e.Details != nil && e.Details.OOMKilled

@@ -93,7 +93,7 @@ func (s *Server) leaderLoop(ctx context.Context) error {
 		"variable locks": s.expireVariableLocks, "variable keys": s.reencryptVariables, "notifications": s.runNotifications,
 		"typed fields": s.enableTypedFields, "shared volumes": s.manageShares, "projects": s.deployProjects,
 		"standby images": s.assignStandbyImages, "dead clients": s.removeDeadClients, "backup tests": s.testBackups,
-		"maintenance": s.runMaintenance,
+		"maintenance": s.runMaintenance, "incidents": s.incidentRecorder(number),
 	} {
 		tasks.Go(func() { s.runLeaderTask(ctx, name, task) })
 	}

@@ -1,4 +1,4 @@
-// This file connects the problem list and notifications to the server.
+// This file connects the problem list, incidents and notifications to the server.
 
 package server
 
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/incidents"
 	"github.com/cluster/cluster/server/internal/notify"
 	"github.com/cluster/cluster/server/internal/problems"
 	"github.com/cluster/cluster/server/internal/routes"
@@ -79,4 +80,18 @@ func (s *Server) runNotifications(ctx context.Context) error {
 			return problems.Removal(problems.Input{Snapshot: sn, Members: s.nodes.membersByID(), Channels: notify.Channels(sn)}, p)
 		},
 	})
+}
+
+// incidentRecorder returns the leader's task that keeps the incident history. The term must have just begun.
+func (s *Server) incidentRecorder(term uint64) func(context.Context) error {
+	leader := incidents.Leadership{ID: s.nodes.self, Term: term, Since: time.Now(), LastContact: s.raftNode.raft.LastContact()}
+	config := incidents.Config{
+		Store: s.store, Apply: s.Apply,
+		Supported: func() bool { return s.CheckSupported(state.KindFields05) == nil },
+		Input: func() (incidents.Input, bool) {
+			in := incidents.Input{Problems: s.Problems(), Now: time.Now(), ClusterTime: s.Time(), Snapshot: s.Snapshot(), Members: s.nodes.membersByID(), Leader: leader}
+			return in, !s.config.Clock.IsBehind() && s.raftNode.logs.blockedError() == nil
+		},
+	}
+	return func(ctx context.Context) error { return incidents.Run(ctx, config) }
 }

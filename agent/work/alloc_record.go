@@ -400,7 +400,7 @@ func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord
 			t.scheduleRestart(at.Now, 0, cmp.Or(cause, "User requested a restart"))
 		case exit.Interrupted && !r.Alloc.Job.IsBatch() && r.spec(i).IsLongRunning(): // as after a reboot
 			t.State, t.Due, t.Backoff = cluster.TaskPending, at.Now, 0
-			t.addEvent(at.Now, cluster.EventRestarting, &cluster.EventDetails{Message: "The host stopped the task"})
+			t.addEvent(at.Now, cluster.EventRestarting, &cluster.EventDetails{Message: cluster.HostStoppedTask})
 		default:
 			r.applyRestartPolicy(i, t, attemptOutcome{Success: exit.Successful(), Ran: ran}, at)
 		}
@@ -649,7 +649,7 @@ func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 			return
 		}
 		t.State, t.Due, t.Backoff = cluster.TaskPending, now, 0
-		t.addEvent(now, cluster.EventRestarting, &cluster.EventDetails{Message: "The host rebooted"})
+		t.addEvent(now, cluster.EventRestarting, &cluster.EventDetails{Message: cluster.HostRebooted})
 	})
 	return r.withPrestartRepeated(now)
 }
@@ -657,7 +657,7 @@ func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 // withPrestartRepeated runs the completed prestart tasks again after a reboot if the group is a pod, or has
 // a scratch volume in memory.
 func (r allocRecord) withPrestartRepeated(now int64) allocRecord {
-	g, message := r.group(), "The host rebooted"
+	g, message := r.group(), cluster.HostRebooted
 	switch {
 	case g == nil || r.Alloc.Terminal():
 		return r

@@ -19,7 +19,7 @@ var (
 )
 
 func problemRoutes() []Route {
-	return []Route{ProblemsList, ChannelsList, ChannelWrite, ChannelDelete, ChannelTest}
+	return []Route{ProblemsList, IncidentsList, ChannelsList, ChannelWrite, ChannelDelete, ChannelTest}
 }
 
 // ChannelType is the protocol and message format of a notification channel.

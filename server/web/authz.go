@@ -186,7 +186,7 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 		if p.authorizer.IsTaskIn(within) {
 			return nil
 		}
-	case api.ProblemsList:
+	case api.ProblemsList, api.IncidentsList:
 		if mayReadSomeProblems(p.authorizer) {
 			return nil
 		}

@@ -15,6 +15,7 @@ import (
 func (h *apiHandler) problemEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.ProblemsList:  {read: h.listProblems},
+		api.IncidentsList: {read: listIncidents},
 		api.ChannelsList:  {read: h.listChannels},
 		api.ChannelWrite:  {write: h.writeChannel, audit: "write notification channel"},
 		api.ChannelDelete: {write: h.deleteChannel, audit: "delete notification channel"},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/problems"
 	"github.com/cluster/cluster/server/state"
 )
@@ -94,6 +95,34 @@ func TestFailedTestMarksTheChannelAsFailing(t *testing.T) {
 		list := w.doAs(root, "", "GET", api.ChannelsList.Path, "").Body.String()
 		if fails := code == http.StatusGone; (test.Code != http.StatusNoContent) != fails || strings.Contains(list, "status 410") != fails {
 			t.Errorf("receiver status %d: test %d, list %s; want failing = %v", code, test.Code, list, fails)
+		}
+	}
+}
+
+func TestIncidentsAreFilteredByACL(t *testing.T) {
+	w := newTestAPI(t)
+	for _, i := range []api.Incident{{ID: "1", Namespace: "default", JobID: "web", NodeID: nodeID}, {ID: "2", Namespace: "default", JobID: "shop"}, {ID: "3", NodeID: nodeID}} {
+		text, _ := json.Marshal(i)
+		w.apply(&state.SetMeta{Key: metakey.IncidentPrefix + "list/" + i.ID, Value: text})
+	}
+	w.requireAuth(map[string]string{
+		"web":     "namespace \"default\" {\n job \"web\" { policy = \"read\" }\n}",
+		"monitor": "node { policy = \"read\" }\nagent { policy = \"read\" }",
+		"quota":   `quota { policy = "read" }`,
+	})
+	for token, want := range map[string]struct {
+		id     string
+		hidden int
+	}{"web": {"1", 0}, "monitor": {"3", 2}} {
+		var list api.IncidentList
+		got := w.doAs(HostIdentity{Standing: Remote}, token, "GET", api.IncidentsList.Path+"?namespace=*", "")
+		if err := json.Unmarshal(got.Body.Bytes(), &list); err != nil || list.Hidden != want.hidden || len(list.Incidents) != 1 || list.Incidents[0].ID != want.id {
+			t.Errorf("%s: %s, want %+v", token, got.Body, want)
+		}
+	}
+	for request, want := range map[[2]string]int{{"quota", ""}: http.StatusForbidden, {"web", "?since=yesterday"}: http.StatusBadRequest, {"web", "?node_id=n1"}: http.StatusBadRequest} {
+		if got := w.doAs(HostIdentity{Standing: Remote}, request[0], "GET", api.IncidentsList.Path+request[1], ""); got.Code != want {
+			t.Errorf("%q: %d %s, want %d", request, got.Code, got.Body, want)
 		}
 	}
 }

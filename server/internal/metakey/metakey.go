@@ -84,6 +84,7 @@ const (
 	ImagePrefix      = "images/"              // + namespace and name: cluster.PushedImage
 	DeliveryPrefix   = "notify/delivery/"     // + channel name: its delivery status
 	Backup           = "backup"               // api.KeptBackup, the newest verified backup
+	IncidentPrefix   = "incidents/"           // see package incidents
 	BackupHostPrefix = "volume-backup-hosts/" // + namespace/name/time: VolumeBackup.Host without typed fields
 )
 
@@ -157,6 +158,7 @@ var keptOnRestore = map[string]bool{
 	ImagePrefix:      true, // nodes hold the current images
 	DeliveryPrefix:   true, // sent notifications cannot be undone
 	Backup:           true,
+	IncidentPrefix:   true,  // a restore does not undo what has happened
 	BackupHostPrefix: false, // belongs to the volumes
 
 	Replaced:          false,

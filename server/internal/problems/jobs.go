@@ -23,13 +23,16 @@ const rollbackNotice = time.Hour
 var placementCauses = []cluster.CauseCode{cluster.CauseNoRoom, cluster.CauseNoNode, cluster.CausePortTaken, cluster.CausePlanningFailed,
 	cluster.CauseWaitsForNode, cluster.CauseVolumeMissing, cluster.CauseVolumeTaken, cluster.CausePreempted}
 
+// IsAuxiliary reports whether a job's failure is reported elsewhere: that of a build to the user who
+// started it, and that of a sync as a problem of its project.
+func IsAuxiliary(job *cluster.Job) bool { return buildjob.IsBuild(job) || syncjob.UsesDriver(job) }
+
 func (f *finder) findJobProblems() {
 	for job := range f.Snapshot.Jobs(cluster.AllNamespaces, "") {
 		switch {
 		case job.Stop || job.ParentID != "": // a parent stands for its launches
-		case buildjob.IsBuild(job): // the user who started it sees its failure
-		case job.Meta[cluster.MetaComposeOneOff] != "" && job.Status == cluster.JobStatusDead: // likewise, and it is kept until `down`
-		case syncjob.UsesDriver(job): // its project has the problem
+		case IsAuxiliary(job):
+		case job.Meta[cluster.MetaComposeOneOff] != "" && job.Status == cluster.JobStatusDead: // its user has seen it, and it is kept until `down`
 		case job.IsTemplate():
 			f.findLaunchProblems(job)
 		default:

@@ -31,8 +31,11 @@ func (f *finder) downProblem(node cluster.ID) string {
 	if _, down := f.down[node]; !down {
 		return ""
 	}
-	return problemID(api.ProblemNodeDown, node.String())
+	return NodeDownID(node)
 }
+
+// NodeDownID returns the ID that a node's node-down problem has.
+func NodeDownID(node cluster.ID) string { return problemID(api.ProblemNodeDown, node.String()) }
 
 // findDownNodes follows the leader's verdict for clients, and gossip for servers without a client.
 func (f *finder) findDownNodes() {

@@ -11,7 +11,9 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
+	"github.com/cluster/cluster/cmd/internal/output/incidentlist"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
+	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -20,11 +22,16 @@ func jobWhy(app *cli.App) *cli.Command {
 		Name: "why", Short: "diagnose a job: its health, the cause of a problem and how to fix it", Args: "ID", MinArgs: 1, MaxArgs: 1,
 		Long: "The first line summarizes the job's health. ID can also be an allocation ID or a service name.\n" +
 			"-json adds a code for each cause; docs/operations/troubleshooting.md lists the codes.\n\n" +
+			"With -since, the job's incidents of that time come first, each with the command for its logs.\n" + tasklog.TimeHelp + "\n\n" +
 			"Exit status: 0 healthy or deploying, 1 error, 2 unhealthy.",
-		Example: "cluster job why web\ncluster job why -json web",
-		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
+		Example: "cluster job why web\ncluster job why -since 24h web\ncluster job why -json web",
+		Flags:   []cli.Flag{incidentlist.SinceFlag(), cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
 		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			key, err := resolveOwningJob(c, client, c.Args().First())
+			if err != nil {
+				return err
+			}
+			history, err := incidentlist.Read(c, client, api.IncidentFilter{Namespace: key.Namespace, JobID: key.ID})
 			if err != nil {
 				return err
 			}
@@ -36,10 +43,14 @@ func jobWhy(app *cli.App) *cli.Command {
 				return err
 			}
 			if c.WantsStructured() {
-				if err := c.PrintStructured(d); err != nil {
+				if err := c.PrintStructured(struct {
+					*cluster.Diagnosis
+					History *incidentlist.History `json:",omitempty"`
+				}{d, history}); err != nil {
 					return err
 				}
 			} else {
+				history.Print(c.Out)
 				jobwatch.PrintDiagnosis(c.Out, d, c.Bool("verbose"))
 			}
 			if d.Condition == cluster.ConditionUnhealthy {
