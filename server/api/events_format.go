@@ -160,21 +160,43 @@ func (f *EventFormatter) formatAlloc(a *AllocFields) FormattedEvent {
 	last, task := newestTaskEvent(a)
 	was, known := f.lastAlloc[a.ID]
 	f.lastAlloc[a.ID] = reportedAlloc{state, health, max(was.eventTime, last.Time)}
+	var formatted FormattedEvent
 	switch {
 	case !known && a.CreateIndex == a.ModifyIndex:
 		return describe(subject, fmt.Sprintf(" (%s) was placed", a.ID.Short()))
 	case was.state != state:
-		formatted := describe(subject, " "+allocState(a, state, last))
-		if state == "failed" {
+		if formatted = describe(subject, " "+allocState(a, state, last)); state == "failed" {
 			formatted = formatted.notable(cluster.ConditionUnhealthy)
 		}
-		return formatted
 	case health != "" && was.health != health:
-		return describe(subject, " is "+health)
+		formatted = describe(subject, " is "+health)
 	case known && last.Time > was.eventTime && last.DisplayMessage != "":
-		return describe(subject, fmt.Sprintf(": task %s: %s", task, last.DisplayMessage))
+		formatted = describe(subject, fmt.Sprintf(": task %s: %s", task, last.DisplayMessage))
+	default:
+		return FormattedEvent{}
 	}
-	return FormattedEvent{}
+	if !known { // the exits before the newest event are not news
+		was.eventTime = last.Time - int64(time.Second)
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.TaskStates)) {
+		for _, exit := range exitsAfter(a.TaskStates[name].Events, was.eventTime) {
+			if state != "complete" && !strings.HasSuffix(formatted.Text, exit) {
+				formatted.Text += fmt.Sprintf(" (task %s exited: %s)", name, exit)
+			}
+		}
+	}
+	return formatted
+}
+
+// exitsAfter returns the messages of a task's unrequested exits after a time. A node reports an exit
+// together with the restart that follows, so the exit is rarely the newest event.
+func exitsAfter(events []cluster.TaskEventView, after int64) (messages []string) {
+	for i, e := range events {
+		if e.Type == cluster.EventTerminated.String() && e.Time > after && (i == 0 || events[i-1].Type != cluster.EventKilling.String()) {
+			messages = append(messages, e.DisplayMessage)
+		}
+	}
+	return messages
 }
 
 func allocState(a *AllocFields, state string, last cluster.TaskEventView) string {

@@ -3,8 +3,12 @@ package api
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
 )
 
 // TestEventFormatting formats an allocation's events and skips repeats.
@@ -55,5 +59,33 @@ func TestEventFormatterMemoryIsBounded(t *testing.T) {
 	}
 	if n := len(formatter.lastText); n > 10 {
 		t.Errorf("the formatter holds %d entries, want at most 10", n)
+	}
+}
+
+func TestEventFormatterListsTheExitBeforeARestart(t *testing.T) {
+	var formatter EventFormatter
+	var events []cluster.TaskEventView
+	report := func(status cluster.ClientStatus, typesAndMessages ...string) string {
+		for pair := range slices.Chunk(typesAndMessages, 2) {
+			events = append(events, cluster.TaskEventView{Type: pair[0], DisplayMessage: pair[1], Time: int64(len(events)+1) * int64(time.Minute)})
+		}
+		payload, err := json.Marshal(map[string]any{"Allocation": map[string]any{"Name": "web", "NodeName": "n1", "ClientStatus": status, "ModifyIndex": 2,
+			"DesiredStatus": cluster.DesiredRun, "TaskStates": map[string]any{"main": map[string]any{"Events": events}}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return formatter.Format(&Event{Topic: "Allocation", Payload: payload}).Text
+	}
+	for _, c := range [][2]string{
+		{report(cluster.ClientRunning, "Terminated", "Exit Code: 9", "Started", "started"), "web on n1 is running"},
+		{report(cluster.ClientRunning, "Terminated", "Exit Code: 42", "Restarting", "restarting in 1s"), "web on n1: task main: restarting in 1s (task main exited: Exit Code: 42)"},
+		{report(cluster.ClientRunning, "Started", "started"), "web on n1: task main: started"},
+		{report(cluster.ClientRunning, "Killing", "stopping", "Terminated", "Exit Code: 143", "Restarting", "requested"), "web on n1: task main: requested"},
+		{report(cluster.ClientRunning, "Terminated", "Exit Code: 1"), "web on n1: task main: Exit Code: 1"},
+		{report(cluster.ClientFailed, "Terminated", "Exit Code: 3", "Not Restarting", "no attempts left"), "web on n1 has failed: no attempts left (task main exited: Exit Code: 3)"},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("got %q, want %q", c[0], c[1])
+		}
 	}
 }
