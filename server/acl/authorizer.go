@@ -296,7 +296,7 @@ func (a *Authorizer) Some(c api.Capability, namespace string) bool {
 		some := func(s scope) bool { return s.allows(api.Capability(level)) }
 		return a.May(c, Resource{Namespace: namespace}) || kind == "node_pool" && slices.ContainsFunc(a.pools, some)
 	}
-	if !a.operatedNode.IsZero() && c == api.ReadJob {
+	if !a.operatedNode.IsZero() && (c == api.ReadJob || c == api.ReadLogs) {
 		return true // for the node's allocations
 	}
 	grants := func(s *scope) bool {

@@ -10,7 +10,7 @@ func Routes() []Route {
 		allocRoutes(), nodeRoutes(), drainRoutes(), evalRoutes(), deployRoutes(), serviceRoutes(), namespaceRoutes(), nodePoolRoutes(), agentRoutes(), jwksRoutes(), auditRoutes(), aclRoutes(), loginRoutes(),
 		enforcementRoutes(), variableRoutes(), volumeRoutes(), actionRoutes(), backupRoutes(), nodeVolumeRoutes(), serviceRuleRoutes(), certificateRoutes(), ingressHostRoutes(), scaleToZeroRoutes(), declaredServiceRoutes(), eventRoutes(), monitorRoutes(), imageRoutes(),
 		problemRoutes(), unusedRoutes(), projectRoutes(), autopilotRoutes(), gossipRoutes(), debugRoutes(), backupRiskRoutes(), nodeImpactRoutes(),
-		maintenanceRoutes())
+		maintenanceRoutes(), logRoutes())
 }
 
 // unsupportedRoutes returns the Nomad routes that this version does not implement.

@@ -102,7 +102,7 @@ restart allocation:
 signal allocation: the task is not running
 run command in allocation: the task is not running
 restart allocation: 
-restart allocation: No path to node aa010203
+restart allocation: No path to node one: not
 `
 	if got.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", got.String(), want)

@@ -293,6 +293,7 @@ func TestClientOperatorManagesOnlyOwnNode(t *testing.T) {
 			got := ask(strings.Replace(route.Method, api.Any, "PUT", 1), route.URL(arg, "1")+"?node_id="+otherID.String())
 			own := route == api.NodeGC || route == api.ImagePrune || route == api.NodeMetaApply                      // on the named node
 			listed := route.Needs == api.ReadJob && (!strings.Contains(route.Path, "{") || route == api.ServiceRead) // lists what runs on the caller's node
+			listed = listed || route == api.LogsSearch                                                               // see TestClientOperatorSearchesOnlyOwnNode
 			if got.Code != http.StatusForbidden && !own && !listed {
 				t.Errorf("%s %s of %s (%s): %d %s, want 403", route.Method, route.Path, arg, route.Needs, got.Code, got.Body)
 			}

@@ -11,6 +11,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -408,7 +409,7 @@ func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID)
 		case err == nil || r.Context().Err() != nil:
 			return err
 		case unsent && !sent:
-			return &statusError{http.StatusNotFound, cluster.Errorf(cluster.CodeUnavailable, "No path to node %s: %w", id, err)}
+			return &statusError{http.StatusNotFound, noPathError(h.Core.Snapshot().Node(id), id, err)}
 		case !r.isNodeAction():
 			return err
 		case time.Now().After(until): // without an error code, so that it is not retried
@@ -418,4 +419,18 @@ func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID)
 		h.httpMetrics.retries.Add(1)
 		timeutil.Sleep(r.Context(), pollBackoff.Max)
 	}
+}
+
+// noPathError names a node that cannot be reached once, and by name if the node is known. Nomad's
+// clients recognize its first words.
+func noPathError(node *cluster.Node, id cluster.ID, err error) error {
+	name, cause := id.String(), err.Error()
+	if i := strings.LastIndex(cause, name+": "); i >= 0 { // each layer has added the ID
+		cause = cause[i+len(name+": "):]
+	}
+	cause = strings.TrimSuffix(cause, " ("+link.ErrUnsent.Error()+")")
+	if node != nil {
+		name = node.Name
+	}
+	return cluster.Errorf(cluster.CodeUnavailable, "No path to node %s: %s; see `cluster node status %s`", name, cause, id.Short())
 }

@@ -25,7 +25,7 @@ func (h *apiHandler) endpoints() map[api.Route]endpoint {
 		h.aclEndpoints(), h.loginEndpoints(), h.enforcementEndpoints(), h.auditEndpoints(),
 		h.joinEndpoints(), h.operatorEndpoints(), h.schedulerEndpoints(), h.backupEndpoints(), h.autopilotEndpoints(),
 		h.gossipEndpoints(), h.statusEndpoints(), h.problemEndpoints(), h.eventEndpoints(), h.monitorEndpoints(),
-		h.debugEndpoints(), h.maintenanceEndpoints(),
+		h.debugEndpoints(), h.maintenanceEndpoints(), h.logEndpoints(),
 	)
 }
 
