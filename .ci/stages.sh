@@ -97,7 +97,7 @@ stage_soak() { make -s soak EVENTS="$events" SEED=9 OPERATIONS=40 FLAGS=-soak.sk
 root_packages=$(echo ./driver/docker ./agent ./agent/supervise ./server \
 	./agent/{network,tunnel,volume,artifact,floating,archive,dns,bucket} ./driver/{image,rawexec,builtin,container} \
 	./agent/internal/{builder,projectdriver,allocnet,apiserver,drivers,firewall,ingressctl,netdoctor,datadir,auditlog,storage/drbd,storage/restic,storage/autobackup} \
-	./agent/work/internal/{allocfs,fsgroup,subpath} ./agent/supervise/internal/cgroup ./cmd/internal/commands/fmtcmd ./internal/files/{fstree,treecopy} ./e2e/{lan,internal/vm})
+	./agent/work/internal/{allocfs,fsgroup,subpath} ./agent/supervise/internal/cgroup ./cmd/internal/commands/fmtcmd ./internal/files/{fstree,treecopy} ./internal/container/logdriver ./e2e/{lan,internal/vm})
 # These have no root tests, but most of the product's concurrency.
 race_packages="./agent/work ./agent/gossip ./server/state ./server/web $root_packages"
 

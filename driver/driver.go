@@ -317,6 +317,18 @@ type Task struct {
 	// resolves users in an image calls it in Start before the task runs, and fails if it returns an
 	// error. It may be nil.
 	SetOwner func(uid, gid int) error `json:"-"`
+
+	// SetLogTarget makes the node send what the task writes to its log files to a log system. A driver
+	// calls it in Start before the task runs. The zero target ends that. It may be nil.
+	SetLogTarget func(LogTarget) `json:"-"`
+}
+
+// LogTarget is a log system that receives a task's output.
+type LogTarget struct {
+	Type    string            // "journald" or "syslog"
+	Options map[string]string // those of Docker's log driver of that name
+	Tag     string
+	Fields  map[string]string // sent with each line; names consist of a-z, 0-9 and _
 }
 
 // PlainHosts is the part of /etc/hosts that every container has, regardless of its network.

@@ -476,6 +476,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 				err = prepareFunc(d)(attempt, ready.task, ready.notice)
 			} else if err = r.attachMacvlans(attempt, rec, notices.send); err == nil {
 				r.openTaskAPI(apiLifetime, ready.task.Name, ready.notice)
+				ready.task.SetLogTarget = r.logTargetSetter(i, ready.notice)
 				start := r.attachQueues[i].startFunc(d, ready.spec)
 				err = ready.withAnonymousVolumes(attempt, func() error { return start(attempt, ready.task, ready.notice) })
 			}

@@ -62,6 +62,7 @@ type Node struct {
 	history    usageHistory
 	counters   failureCounters
 	offline    offlineTasks
+	forwarders logForwarders
 
 	self             atomic.Pointer[cluster.Node] // the node's registration; replaced, never modified
 	selfChanged      chan struct{}                // holds one token while self needs to be registered again
@@ -368,6 +369,7 @@ func (n *Node) Run(ctx context.Context) error {
 	// Runners outlive ctx so that they can stop their tasks.
 	live, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
+	n.restoreForwarders(live)
 	n.mu.Lock()
 	n.runCtx = live
 	for _, r := range n.runners {
@@ -417,6 +419,7 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	cancel()
 	n.group.Wait()
+	n.forwarders.group.Wait()
 	n.streams.Lock()
 	defer n.streams.Unlock()
 	stopReporting()

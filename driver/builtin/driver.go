@@ -265,6 +265,7 @@ func (d *Driver) prepareProcess(ctx context.Context, t driver.Task, holder strin
 		return rawexec.Process{}, wrapStartError(t, err)
 	}
 	driver.Warn(notice, found.PlatformWarning())
+	c.ForwardLogs(t, found, notice)
 	process, err := d.buildProcess(t, c, found)
 	if err != nil || t.SetOwner == nil {
 		return process, err

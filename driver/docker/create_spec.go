@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/container/logdriver"
 	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
@@ -54,7 +55,8 @@ func (c Config) Container(t driver.Task, notice func(string)) (Container, error)
 			return Container{}, fmt.Errorf("start task %q: %w", t.Name, err)
 		}
 	}
-	if read.Logging.isExternal() {
+	read.Logging = c.Options.Logging.applyTo(read.Logging)
+	if read.Logging.isExternal() && !logdriver.Supports(read.Logging.name()) {
 		notice(read.Logging.unavailable("the built-in runtime"))
 	}
 	for _, ignored := range read.ignoredByBuiltIn() {

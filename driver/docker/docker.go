@@ -238,6 +238,9 @@ func (d *Driver) start(ctx context.Context, t driver.Task, notice func(string), 
 			create.HostConfig.IpcMode = container.IpcMode(create.HostConfig.NetworkMode) // the pause container's
 		}
 	}
+	if err := d.forwardDefaultLogs(ctx, t, c, create.Config, notice); err != nil {
+		return err
+	}
 	if err := d.createAndStart(ctx, t, create, attachTo, notice); err != nil {
 		return err
 	}

@@ -49,7 +49,7 @@ func (c taskConfig) ignoredEverywhere(resources cluster.Resources) (all ignoredO
 // ignoredByBuiltIn returns the options that only Docker Engine applies, and that a task can run without.
 func (c taskConfig) ignoredByBuiltIn() (all ignoredOptions) {
 	const noLabels = "the built-in runtime keeps no labels"
-	all.add(len(c.Labels) > 0, "labels", noLabels)
+	all.add(len(c.Labels) > 0 && !c.Logging.usesLabels(), "labels", noLabels)
 	all.add(slices.ContainsFunc(slices.Concat(c.Mount, c.Mounts), func(m mountConfig) bool { return len(m.VolumeOptions.Labels) > 0 }), "volume_options.labels", noLabels)
 	all.add(c.UsernsMode != "" && c.UsernsMode != "host", "userns_mode", "containers of the built-in runtime use the host's user IDs")
 	for _, mode := range [][2]string{{"pid_mode", c.PidMode}, {"ipc_mode", c.IpcMode}, {"uts_mode", c.UtsMode}, {"cgroupns", c.Cgroupns}} {

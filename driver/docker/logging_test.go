@@ -6,7 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/drivertest"
+	"github.com/cluster/cluster/internal/container/logdriver"
 )
 
 func TestLogDriverIsUsedIfTheEngineHasIt(t *testing.T) {
@@ -35,5 +37,42 @@ func TestLogDriverIsUsedIfTheEngineHasIt(t *testing.T) {
 		if got := fmt.Sprint(create.HostConfig.LogConfig); got != c.want || !strings.Contains(warning, c.warning) || (warning == "") != (c.warning == "") {
 			t.Errorf("%s: %s with warning %q, want %s with %q", c.block, got, warning, c.want, c.warning)
 		}
+	}
+}
+
+func TestTaskLogDriverReplacesTheNodeDefault(t *testing.T) {
+	o, unsupported, err := DecodeOptions(map[string]any{"logging": map[string]any{"type": "journald", "config": map[string]any{"tag": "node", "max-size": "1m"}}})
+	if err != nil || fmt.Sprint(unsupported) != "[logging.config.max-size]" {
+		t.Fatal(unsupported, err)
+	}
+	for _, c := range []struct {
+		block    loggingConfig
+		disabled bool
+		want     string
+	}{
+		{loggingConfig{}, false, "journald node"},
+		{loggingConfig{Type: "syslog", Config: map[string]string{"tag": "{{.Name}}"}}, false, "syslog front"},
+		{loggingConfig{Type: "json-file"}, false, ""},
+		{loggingConfig{Type: "syslog"}, true, `warning: nothing is sent to syslog, because log collection is disabled for the task or the node`},
+		{loggingConfig{Type: "syslog", Config: map[string]string{"syslog-tls-key": "key"}}, false,
+			`warning: option "logging": syslog-tls-key: use an absolute path on the node; the output goes only to the task's log files`},
+	} {
+		got, task := "", drivertest.Task(t, "web")
+		task.LogConfig.Disabled = c.disabled
+		task.SetLogTarget = func(target driver.LogTarget) { got += target.Type + " " + target.Tag }
+		o.forwardLogs(o.Logging.applyTo(c.block), logdriver.Container{Task: task, Name: "front"}, func(text string) { got += text })
+		if strings.TrimSpace(got) != c.want {
+			t.Errorf("%v: got %q, want %q", c.block, got, c.want)
+		}
+	}
+}
+
+func TestNodeLogDriverIsValidated(t *testing.T) {
+	if _, unsupported, err := DecodeOptions(map[string]any{"logging": map[string]any{"type": "gelf"}}); err != nil || fmt.Sprint(unsupported) != "[logging]" {
+		t.Errorf("gelf: %v, %v", unsupported, err)
+	}
+	_, _, err := DecodeOptions(map[string]any{"logging": map[string]any{"type": "syslog", "config": map[string]any{"syslog-address": "logs:514"}}})
+	if err == nil || !strings.Contains(err.Error(), "udp://HOST:PORT") {
+		t.Errorf("an address without a scheme: %v", err)
 	}
 }

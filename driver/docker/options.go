@@ -28,6 +28,7 @@ type Options struct {
 	Auth     authOptions    `config:"auth"`
 	Volumes  volumesOptions `config:"volumes"`
 	GC       gcOptions      `config:"gc"`
+	Logging  loggingOptions `config:"logging"`
 	// Allows tasks to set `privileged = true`, and to use any device, `security_opt` and namespace
 	// mode. It does not extend `allow_caps` or `allow_runtimes`. An explicit `false` also overrides
 	// `cluster node allow`.
@@ -154,7 +155,7 @@ type modesOptions struct {
 
 // unsupportedPluginOptions are options of Nomad's docker plugin that are not supported yet.
 var unsupportedPluginOptions = []string{
-	"nvidia_runtime", "infra_image", "infra_image_pull_timeout", "logging", "volumes.selinuxlabel",
+	"nvidia_runtime", "infra_image", "infra_image_pull_timeout", "volumes.selinuxlabel",
 	"windows_allow_insecure_container_admin",
 }
 
@@ -190,6 +191,11 @@ func DecodeOptions(from map[string]any) (Options, []string, error) {
 	if !o.GC.Container {
 		unsupported = append(unsupported, "gc.container")
 	}
+	ignored, err := o.Logging.check()
+	if err != nil {
+		return Options{}, nil, err
+	}
+	unsupported = append(unsupported, ignored...)
 	for name, value := range map[string]string{
 		"image_pull_timeout": o.ImagePullTimeout, "pull_activity_timeout": o.PullActivityTimeout, "gc.image_delay": o.GC.ImageDelay,
 		"gc.dangling_containers.period": o.GC.Dangling.Period, "gc.dangling_containers.creation_grace": o.GC.Dangling.CreationGrace,
