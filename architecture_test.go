@@ -344,7 +344,7 @@ var purePackages = []string{
 	"internal/policy/balance", "internal/policy/containerpolicy", "internal/policy/hostaccess", "internal/policy/labelselector",
 	"internal/project", "internal/project/colocate", "internal/project/kube", "internal/storage/arbiter",
 	"internal/storage/sharespec", "internal/storage/testrestore", "jobspec", "jobspec/compose", "jobspec/template", "scheduler",
-	"scheduler/scaling", "server/acl", "server/internal/problems", "server/internal/projects/imageupdate",
+	"scheduler/scaling", "server/acl", "server/internal/metricquery", "server/internal/problems", "server/internal/projects/imageupdate",
 	"server/internal/storage/replicas", "server/internal/storage/shares", "server/state",
 }
 

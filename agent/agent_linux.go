@@ -37,6 +37,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/memconn"
+	"github.com/cluster/cluster/agent/internal/metricarchive"
 	"github.com/cluster/cluster/agent/internal/metrics"
 	"github.com/cluster/cluster/agent/internal/netdoctor"
 	"github.com/cluster/cluster/agent/internal/nodecreds"
@@ -145,6 +146,8 @@ type agent struct {
 	shares           *shares.Manager       // likewise
 	volumeOperations autobackup.Operations // requested backups and restores
 	restic           *autobackup.Restic
+
+	metricArchive *metricarchive.Recorder // nil without a client
 
 	// Networking for tasks.
 	dnsServer *nodedns.Server                       // nil if simulated

@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
+	"github.com/cluster/cluster/agent/internal/metricarchive"
 	"github.com/cluster/cluster/agent/internal/serverclient"
 	"github.com/cluster/cluster/agent/internal/storage/autobackup"
 	"github.com/cluster/cluster/agent/internal/storage/shares"
@@ -25,6 +26,7 @@ import (
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -78,6 +80,11 @@ func (a *agent) openClient() error {
 	if !a.simulated {
 		dataDirs = []string{string(a.dir), a.dir.Supervisor(), a.dir.Containers(), a.dir.Images()}
 	}
+	a.metricArchive = metricarchive.New(metricarchive.Config{
+		Dir: a.dir.Metrics(), Now: a.clock.Now, Logger: a.logger,
+		Ingress: func(ctx context.Context) (route.IngressState, bool) { return a.ingress.Load().ProxyState(ctx) },
+		Volumes: func() []cluster.Volume { return a.client.Volumes() },
+	})
 	reserved := c.Client.Reserved
 	a.client, err = work.Open(work.Config{
 		Dir: a.dir.Client(), AllocDir: a.dir.Allocs(), NodeID: a.id, Name: c.Name, Datacenter: c.Datacenter,
@@ -111,6 +118,7 @@ func (a *agent) openClient() error {
 		Resolvers:       func() []netip.Addr { return a.networks.Resolvers() },
 		MachineFiles:    c.Client.Template.DisableFileSandbox,
 		Artifacts:       artifacts,
+		OnUsage:         a.metricArchive.Record,
 
 		RelaxedHeartbeat: a.dialer.HeartbeatTimes,
 	})
@@ -197,6 +205,7 @@ func (a *agent) runClient(ctx context.Context) error {
 			<-ctx.Done()
 			return nil
 		}
+		defer a.metricArchive.Flush()
 		return wrapRunError("client", a.runTasks(ctx))
 	})
 	return group.Wait()

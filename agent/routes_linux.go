@@ -41,6 +41,7 @@ func (a *agent) nodeHandler() http.Handler {
 	ingressctl.Register(mux, a.id, a.ingress.Load)
 	if a.client != nil {
 		a.volumeOperations.Register(mux)
+		a.metricArchive.Register(mux)
 		autobackup.RegisterDiskProbe(mux, a.cfg.DataDir)
 		if a.shares != nil {
 			a.shares.Register(mux)

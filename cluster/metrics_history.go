@@ -38,3 +38,12 @@ const (
 	MetricDisk     Metric = "disk"     // bytes in use on the allocation disk; hosts only
 	MetricPassed   Metric = "passed"   // percent of a check's runs since the previous sample that passed
 )
+
+// Metric kinds that only the 30-day history has.
+const (
+	MetricThrottled Metric = "throttled" // percent of the time that tasks waited at their CPU limit
+	MetricSize      Metric = "size"      // bytes in a volume
+	MetricRequests  Metric = "requests"  // a route's requests or connections per second
+	MetricErrors    Metric = "errors"    // those per second that failed or got a 5xx status
+	MetricLatency   Metric = "latency"   // mean response time of an HTTP route, in seconds
+)

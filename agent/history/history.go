@@ -160,6 +160,30 @@ func (s *Store[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
 	return true
 }
 
+// Restore adds a series with values that Read has returned: the last one belongs to the current
+// interval. It is for a new store, before the first call of Next or Add.
+func (s *Store[Owner, Name]) Restore(owner Owner, name Name, values []float64) {
+	values = values[max(len(values)-MaxPoints, 0):]
+	newest := uint64(0)
+	if o := s.owners[owner]; o != nil {
+		if slices.Contains(o.names, name) {
+			return
+		}
+		newest = o.last
+	}
+	if s.count < MaxSeries {
+		for i, value := range values {
+			if s.interval = uint64(MaxPoints - len(values) + i + 1); value >= 0 {
+				s.Add(owner, name, value)
+			}
+		}
+	}
+	if o := s.owners[owner]; o != nil {
+		o.last = max(o.last, newest)
+	}
+	s.interval = MaxPoints
+}
+
 // evictOldest removes the owner that has been inactive longest, and reports whether there was one.
 // An owner is inactive if it has no value in the current or the previous interval.
 func (s *Store[Owner, Name]) evictOldest() bool {

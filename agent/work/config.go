@@ -127,6 +127,9 @@ type Config struct {
 	Fence            Fence                 // nil: tasks of groups with stop_on_client_after are not started
 	StopPolicies     StopPolicies          // nil if nothing stops tasks at a host shutdown
 
+	// OnUsage, if set, receives the samples of the host and the running tasks every 30 seconds.
+	OnUsage func(context.Context, []UsageSample)
+
 	interfaces []net.Interface // replace the host's in tests
 
 	// RelaxedHeartbeat returns a longer interval and timeout for large clusters. They do not apply

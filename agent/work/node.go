@@ -178,7 +178,11 @@ func Open(config Config) (*Node, error) {
 	if n.journal, err = openJournal(filepath.Join(config.Dir, "allocs")); err != nil {
 		return nil, err
 	}
-	return n, n.restore()
+	if err := n.restore(); err != nil {
+		return n, err
+	}
+	n.loadUsageHistory()
+	return n, nil
 }
 
 func makeDir(dir string, mode os.FileMode) error {

@@ -39,7 +39,16 @@ type usageHistory struct {
 	book        history.Store[cluster.ID, cluster.Subject]
 	tasks       []TaskSample // the newest sample of each running task
 	host        hostCounters
-	checkCounts map[checkKey]checkCount // since the newest sample
+	checkCounts map[checkKey]checkCount  // since the newest sample
+	sampled     bool                     // since the node was opened
+	savedTasks  map[string]savedCounters // the last sample before that; nil after the first new one
+}
+
+// UsageSample is one metric's value for the host or for one task. A negative value is unknown.
+type UsageSample struct {
+	Job    *cluster.Job // read-only; nil for the host
+	Metric cluster.Metric
+	Value  float64
 }
 
 // TaskSample is a resource usage sample of one task.
@@ -77,8 +86,11 @@ func (n *Node) sampleLoop(ctx context.Context) {
 	l.host = host
 	l.mu.Unlock()
 	for timeutil.Sleep(ctx, sampleInterval) {
-		n.sampleUsage(ctx)
+		if usage := n.sampleUsage(ctx); usage != nil && n.config.OnUsage != nil {
+			n.config.OnUsage(ctx, usage)
+		}
 	}
+	n.saveUsageHistory()
 }
 
 // countCheck counts one check result.
@@ -97,8 +109,8 @@ func (h *usageHistory) countCheck(alloc cluster.ID, c allocCheck, good bool) {
 	h.checkCounts[of] = a
 }
 
-// sampleUsage adds a sample to each series.
-func (n *Node) sampleUsage(ctx context.Context) {
+// sampleUsage adds a sample to each series, and returns those of the host and the tasks.
+func (n *Node) sampleUsage(ctx context.Context) (usage []UsageSample) {
 	tasks, host := n.sampleTasks(ctx), readHostCounters()
 	memory, full := float64(cluster.NotMeasured), float64(cluster.NotMeasured)
 	if m, err := mem.VirtualMemory(); err == nil {
@@ -108,16 +120,17 @@ func (n *Node) sampleUsage(ctx context.Context) {
 		full = float64(d.Used)
 	}
 	if ctx.Err() != nil {
-		return
+		return nil
 	}
 
 	l := &n.history
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.book.Next()
-	l.at = host.at
+	l.at, l.sampled = host.at, true
 	addHost := func(figure cluster.Metric, value float64) {
 		l.book.Add(cluster.ID{}, cluster.Subject{Figure: figure}, value)
+		usage = append(usage, UsageSample{nil, figure, value})
 	}
 	elapsed := host.at.Sub(l.host.at)
 	addHost(cluster.MetricCPU, 100*ratePerSecond(l.host.busy, host.busy, elapsed))
@@ -130,21 +143,25 @@ func (n *Node) sampleUsage(ctx context.Context) {
 	l.host = host
 
 	before := make(map[string]TaskSample, len(l.tasks))
+	for id, saved := range l.savedTasks {
+		before[id] = TaskSample{Stats: saved.Stats, at: saved.At}
+	}
 	for _, t := range l.tasks {
 		before[t.id] = t
 	}
 	for i := range tasks {
-		l.addTask(before, &tasks[i])
+		usage = append(usage, l.addTask(before, &tasks[i])...)
 	}
-	l.tasks = tasks
+	l.tasks, l.savedTasks = tasks, nil
 	for of, a := range l.checkCounts {
 		l.book.Add(of.alloc, of.Subject, 100*float64(a.passed)/float64(a.total))
 	}
 	clear(l.checkCounts)
+	return usage
 }
 
-// addTask adds a task's usage since its previous sample, or since it started.
-func (h *usageHistory) addTask(all map[string]TaskSample, t *TaskSample) {
+// addTask adds and returns a task's usage since its previous sample, or since it started.
+func (h *usageHistory) addTask(all map[string]TaskSample, t *TaskSample) (usage []UsageSample) {
 	before, known := all[t.id]
 	if !known {
 		before.at = t.start
@@ -153,6 +170,7 @@ func (h *usageHistory) addTask(all map[string]TaskSample, t *TaskSample) {
 	t.CPU = 100 * ratePerSecond(before.CPUTime.Seconds(), t.CPUTime.Seconds(), elapsed)
 	add := func(figure cluster.Metric, value float64) {
 		h.book.Add(t.Alloc.ID, cluster.Subject{Task: t.Task.Name, Figure: figure}, value)
+		usage = append(usage, UsageSample{t.Alloc.Job, figure, value})
 	}
 	traffic := func(in, out cluster.Metric, before, now *cluster.Traffic) {
 		if now == nil {
@@ -168,6 +186,8 @@ func (h *usageHistory) addTask(all map[string]TaskSample, t *TaskSample) {
 	add(cluster.MetricMemory, float64(t.MemoryBytes))
 	traffic(cluster.MetricRead, cluster.MetricWritten, before.Disk, t.Disk)
 	traffic(cluster.MetricReceived, cluster.MetricSent, before.Network, t.Network)
+	throttled := 100 * ratePerSecond(before.ThrottledTime.Seconds(), t.ThrottledTime.Seconds(), elapsed)
+	return append(usage, UsageSample{t.Alloc.Job, cluster.MetricThrottled, throttled})
 }
 
 // ratePerSecond returns the rate of a counter, or NotMeasured if it is unknown. A counter can

@@ -4,6 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"net/http/httptest"
+	"os"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -154,6 +157,49 @@ func TestOOMKillsAreReported(t *testing.T) {
 		}
 		if len(reported) != 1 || time.Since(time.Unix(0, reported[0].Time)) > oomEventInterval+2*sampleInterval || len(events) < 3 {
 			t.Errorf("events: %+v, want one recent OOM event among at least 3", events)
+		}
+	})
+}
+
+func TestUsageHistorySurvivesARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		start := time.Now()
+		w.stats = func() driver.Stats { // it is busy and throttled only after the first minute
+			busy := max(time.Since(start)-time.Minute, 0)
+			return driver.Stats{CPUTime: busy / 2, ThrottledTime: busy / 4, MemoryBytes: 1 << 20}
+		}
+		n := w.start(0)
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(*cluster.Job) {}, "web"), nil)
+		sleep(2*sampleInterval + time.Second)
+		n.stop()
+		sleep(2 * sampleInterval)
+		var throttled atomic.Int64
+		n = w.start(0, func(c *Config) {
+			c.OnUsage = func(_ context.Context, usage []UsageSample) {
+				for _, u := range usage {
+					if u.Job != nil && u.Metric == cluster.MetricThrottled {
+						throttled.Store(int64(u.Value + .5))
+					}
+				}
+			}
+		})
+		sleep(sampleInterval + time.Second)
+		at := "/v1/client/allocation/" + a.ID.String() + "/history"
+		if _, got := historyAt(t, n.node, at); !slices.Equal(got[cluster.MetricCPU], []float64{0, 0, -1, -1, 50}) || throttled.Load() != 25 {
+			t.Errorf("CPU = %v, throttled = %d; want two samples, a gap and 50, and 25", got[cluster.MetricCPU], throttled.Load())
+		}
+
+		n.stop()
+		data, _ := os.ReadFile(n.node.usageHistoryFile())
+		data[len(data)-5]++ // the checksum
+		if err := os.WriteFile(n.node.usageHistoryFile(), data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		n = w.start(0)
+		defer n.stop()
+		if _, got := historyAt(t, n.node, at); len(got) != 0 {
+			t.Errorf("history from a damaged file = %v, want none", got)
 		}
 	})
 }

@@ -20,6 +20,7 @@ func (h *apiHandler) endpoints() map[api.Route]endpoint {
 		h.deploymentEndpoints(), h.actionEndpoints(), h.portForwardEndpoints(), h.lookupEndpoints(),
 		h.imageEndpoints(), h.imageBuildEndpoints(), h.registryEndpoints(), h.variableEndpoints(), h.unusedEndpoints(),
 		h.nodeEndpoints(), h.drainEndpoints(), h.nodePoolEndpoints(), h.namespaceEndpoints(), h.quotaEndpoints(),
+		h.metricsHistoryEndpoints(),
 		h.serviceEndpoints(), h.serviceRuleEndpoints(), h.declaredServiceEndpoints(), h.networkEndpoints(),
 		h.certificateEndpoints(), h.ingressHostEndpoints(), h.scaleToZeroEndpoints(),
 		h.aclEndpoints(), h.loginEndpoints(), h.enforcementEndpoints(), h.auditEndpoints(),

@@ -42,6 +42,9 @@ func (d Dir) Clock() string { return filepath.Join(string(d), "clock.json") }
 // Client returns the directory of the client's state.
 func (d Dir) Client() string { return filepath.Join(string(d), "client") }
 
+// Metrics returns the directory of the metrics history.
+func (d Dir) Metrics() string { return filepath.Join(d.Client(), "metrics") }
+
 // Allocs returns the parent of the allocation directories.
 func (d Dir) Allocs() string { return filepath.Join(string(d), "alloc") }
 

@@ -368,6 +368,18 @@ func (c *Controller) Metrics() []figure.Sample {
 	return append(all, state.Metrics()...)
 }
 
+// ProxyState returns the proxy's statistics, or false if the controller is nil or the proxy does not
+// respond.
+func (c *Controller) ProxyState(ctx context.Context) (route.IngressState, bool) {
+	if c == nil {
+		return route.IngressState{}, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, retryDelay)
+	defer cancel()
+	state, err := c.proxy.State(ctx)
+	return route.IngressState(state), err == nil
+}
+
 // Register adds the routes [api.IngressRead] and [api.IngressCount]. current returns nil while the
 // node has no ingress.
 func Register(mux *http.ServeMux, self cluster.ID, current func() *Controller) {
