@@ -131,11 +131,7 @@ func (c archiveClient) open(ctx context.Context, caller Caller, node cluster.ID,
 	if w.status >= http.StatusBadRequest {
 		defer from.Close()
 		text, _ := io.ReadAll(io.LimitReader(content, api.MaxBody)) // a partial message is better than none
-		message := string(bytes.TrimSpace(text))
-		if message == "" && w.status == http.StatusNotFound { // how a server responds to an unknown route
-			return nil, cluster.ErrorUnknownRoute.Errorf(cluster.CodeNotFound, "404 page not found")
-		}
-		return nil, cluster.ResponseReason(w.header, message).Errorf(cluster.Code(w.header.Get(cluster.HeaderError)), "%s", message)
+		return nil, nodeResponseError(w.status, w.header, text)
 	}
 	return struct {
 		io.Reader

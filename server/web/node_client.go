@@ -31,14 +31,21 @@ func CallNode(ctx context.Context, self, node cluster.ID, reach func(cluster.ID)
 		return cluster.Errorf(cluster.CodeUnavailable, "reach node: %w", err)
 	}
 	if got.status >= http.StatusBadRequest {
-		code := cluster.Code(got.header.Get(cluster.HeaderError))
-		body := string(bytes.TrimSpace(got.body.Bytes()))
-		return cluster.ResponseReason(got.header, body).Errorf(code, "%s", body)
+		return nodeResponseError(got.status, got.header, got.body.Bytes())
 	}
 	if out == nil {
 		return nil
 	}
 	return json.Unmarshal(got.body.Bytes(), out)
+}
+
+// nodeResponseError converts a node's error response.
+func nodeResponseError(status int, header http.Header, body []byte) error {
+	message := string(bytes.TrimSpace(body))
+	if message == "" && status == http.StatusNotFound { // how a server responds to an unknown route
+		return cluster.ErrorUnknownRoute.Errorf(cluster.CodeNotFound, "404 page not found")
+	}
+	return cluster.ResponseReason(header, message).Errorf(cluster.Code(header.Get(cluster.HeaderError)), "%s", message)
 }
 
 // forwardRecovering returns an error if the response is cut short. forward panics then, which only an
