@@ -33,7 +33,7 @@ const (
 )
 
 var (
-	pollBackoff  = timeutil.Backoff{Min: 20 * time.Millisecond, Max: 500 * time.Millisecond}
+	pollBackoff  = timeutil.Backoff{Min: 20 * time.Millisecond, Max: time.Second}
 	retryBackoff = timeutil.Backoff{Min: 250 * time.Millisecond, Max: 10 * time.Second}
 )
 
@@ -182,6 +182,7 @@ func (f *Forwarder) follow(ctx, sending context.Context) error {
 		default:
 			idle++
 			delay = pollBackoff.Delay(idle)
+			delay -= time.Duration(time.Now().UnixNano()) % delay // all forwarders poll together, with one wake-up of the agent
 		}
 		select {
 		case <-time.After(delay):
