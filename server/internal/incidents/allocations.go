@@ -29,7 +29,7 @@ func (o *observer) observeAllocations() {
 			for _, e := range failures(&a.TaskStates[i]) {
 				all = append(all, o.failure(a, a.TaskStates[i].Name, e, completions))
 			}
-			all = append(all, reboots(a, &a.TaskStates[i])...)
+			all = append(all, o.reboots(a, &a.TaskStates[i])...)
 		}
 		if lost := o.Snapshot.Alloc(a.Details().PreviousAllocation); lost != nil && lost.NodeID != a.NodeID {
 			all = append(all, o.failover(lost, a)...)
@@ -76,12 +76,12 @@ func isReboot(e *cluster.TaskEvent) bool {
 }
 
 // reboots returns the reboots of its node that a task has been through.
-func reboots(a *cluster.Allocation, t *cluster.TaskState) (found []occurrence) {
+func (o *observer) reboots(a *cluster.Allocation, t *cluster.TaskState) (found []occurrence) {
 	for i := range t.Events {
 		if e := &t.Events[i]; isReboot(e) {
 			at := fromNanos(e.Time)
 			found = append(found, occurrence{"reboot/" + a.NodeID.String(), api.Incident{Kind: api.IncidentReboot, Severity: api.SeverityWarning,
-				Start: at, End: at, Title: "Node " + a.NodeName + " restarted its tasks", Cause: "its host rebooted or was shut down",
+				Start: at, End: at, Title: "Node " + a.NodeName + " rebooted or was shut down", CausedBy: o.nodeDownIncident(a.NodeID, at),
 				Object: a.NodeName, NodeID: a.NodeID, NodeName: a.NodeName}})
 		}
 	}

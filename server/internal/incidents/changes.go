@@ -75,7 +75,7 @@ func (o *observer) addVolumeFailover(v *cluster.Volume, from cluster.ID) {
 		NodeID: v.Replication.Primary, NodeName: o.nodeName(v.Replication.Primary)}
 	verb := "moved"
 	if n := o.Snapshot.Node(from); n == nil || !n.Alive() {
-		verb, i.Severity, i.CausedBy = "failed over", api.SeverityWarning, o.nodeDownIncident(from)
+		verb, i.Severity, i.CausedBy = "failed over", api.SeverityWarning, o.nodeDownIncident(from, o.Now)
 	}
 	i.Title = fmt.Sprintf("Volume %s %s from node %s to %s", subject(i), verb, o.nodeName(from), i.NodeName)
 	o.merge(occurrence{"primary/" + v.ID.String() + "/" + i.NodeID.String(), i})

@@ -244,7 +244,7 @@ func TestUpgradesRebootsAndElectionsAreRecorded(t *testing.T) {
 	c.pass(time.Hour)
 	c.leader.Since = c.now // the leader's loop starts again after a restore
 	c.expect("02:00-02:00 upgrade Node b was upgraded from 1.0 to 1.1 by user ada",
-		"03:00-03:00 reboot Node b restarted its tasks: its host rebooted or was shut down",
+		"03:00-03:00 reboot Node b rebooted or was shut down",
 		"04:00-04:00 failover Server b became the leader in place of a",
 		"05:40-06:00 failover Server b became the leader: until then, it had no contact with a leader")
 

@@ -88,8 +88,8 @@ func (o *observer) repeatsFailure(p api.Problem) bool {
 	return slices.Contains(failureCauses, d.Code)
 }
 
-// nodeDownIncident returns the ID of the incident in which the node is or just was down, or "".
-func (o *observer) nodeDownIncident(node cluster.ID) string {
-	r, _ := o.find(problemSeries(problems.NodeDownID(node)), o.Now)
+// nodeDownIncident returns the ID of the incident in which the node was down at or near a time, or "".
+func (o *observer) nodeDownIncident(node cluster.ID, at time.Time) string {
+	r, _ := o.find(problemSeries(problems.NodeDownID(node)), at)
 	return r.ID
 }
