@@ -3,7 +3,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -51,12 +50,6 @@ type MetricSeries struct {
 	MetricSource
 	Metric     cluster.Metric
 	Mean, Peak []float32
-}
-
-// Compare orders series by source and metric.
-func (s MetricSeries) Compare(other MetricSeries) int {
-	return cmp.Or(cmp.Compare(s.Kind, other.Kind), cmp.Compare(s.Namespace, other.Namespace), cmp.Compare(s.Job, other.Job),
-		cmp.Compare(s.Name, other.Name), s.VolumeID.Compare(other.VolumeID), cmp.Compare(s.Metric, other.Metric))
 }
 
 // MaxMetricsPoints is the highest number of steps in a MetricsGrid.

@@ -3,13 +3,12 @@
 package metricarchive
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
+	"sort"
 	"time"
 
 	"github.com/cluster/cluster/internal/files/atomicfile"
@@ -38,7 +37,7 @@ func (d directory) list() (files []dayFile, err error) {
 			files = append(files, f)
 		}
 	}
-	slices.SortFunc(files, func(a, b dayFile) int { return cmp.Compare(a.sequence, b.sequence) })
+	sort.Slice(files, func(i, j int) bool { return files[i].sequence < files[j].sequence })
 	return files, nil
 }
 

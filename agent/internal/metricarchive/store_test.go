@@ -124,7 +124,7 @@ func TestQuerySelectsSources(t *testing.T) {
 			for _, s := range h.Series {
 				got = append(got, strings.Join([]string{string(s.Kind), s.Namespace, s.Job, s.Name}, "/"))
 			}
-			if strings.Join(got, " ") != want {
+			if slices.Sort(got); strings.Join(got, " ") != want {
 				t.Errorf("%+v: got %q, want %q", selection, got, want)
 			}
 		}

@@ -86,7 +86,7 @@ func overlaps(grid api.MetricsGrid, start, end time.Time) bool {
 	return start.Before(grid.End()) && end.After(grid.Start)
 }
 
-// export returns the series in order.
+// export returns the series, in no particular order.
 //
 // A job counts as 0 in the samples of a step that the host has and the job lacks. The means of
 // several nodes can therefore be added up, even if the job moved between them during the step.
@@ -114,6 +114,5 @@ func (t *table) export() []api.MetricSeries {
 			all = append(all, out)
 		}
 	}
-	slices.SortFunc(all, api.MetricSeries.Compare)
 	return all
 }

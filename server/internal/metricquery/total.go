@@ -5,6 +5,7 @@ package metricquery
 import (
 	"cmp"
 	"slices"
+	"sort"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
@@ -108,7 +109,11 @@ func (t *Total) Result() *api.MetricsHistory {
 	for _, s := range t.series {
 		history.Series = append(history.Series, s.MetricSeries)
 	}
-	slices.SortFunc(history.Series, api.MetricSeries.Compare)
-	slices.SortStableFunc(history.Missing, func(a, b api.MissingMetrics) int { return cmp.Compare(a.NodeName, b.NodeName) })
+	sort.Slice(history.Series, func(i, j int) bool {
+		a, b := &history.Series[i], &history.Series[j]
+		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Job, b.Job), cmp.Compare(a.Name, b.Name),
+			a.VolumeID.Compare(b.VolumeID), cmp.Compare(a.Metric, b.Metric)) < 0
+	})
+	sort.SliceStable(t.missing, func(i, j int) bool { return t.missing[i].NodeName < t.missing[j].NodeName })
 	return history
 }
