@@ -1,4 +1,4 @@
-// This file implements the SVG charts of node and allocation metrics.
+// This file implements SVG charts, and selects those of an allocation.
 
 package ui
 
@@ -46,13 +46,13 @@ type chartLevel struct {
 type chartLine struct {
 	Name    string // "" if it is the only line
 	Path    string
-	Area    string // the fill below the line; "" if there are several lines
+	Area    string // the fill up to the peaks, or else below an only line
 	Summary string
 }
 
 const (
 	chartWidth, chartHeight = 600, 100
-	maxChartPoints          = 150 // each point is the maximum of several samples
+	maxChartPoints          = api.MaxMetricsPoints // each point is the maximum of several samples
 )
 
 // chartSpec is the input of drawChart.
@@ -64,19 +64,23 @@ type chartSpec struct {
 	reserved float64              // always on the scale; 0 means none
 	limit    float64              // on the scale if the values come close; 0 means none
 	series   []cluster.Series
-	names    []string // of the series
-	starts   []int64  // the recorded restart times
+	names    []string    // of the series
+	peaks    [][]float64 // of the series, whose values are then means; nil if they are samples
+	starts   []int64     // the recorded restart times
 
 	restarts int // the total number of restarts
 }
 
-// drawChart returns a chart, unless fewer than two values are known.
+// drawChart returns a chart, unless too few values are known.
 func drawChart(h *cluster.History, p chartSpec) (c chart, drawn bool) {
 	c.Title = p.title
 	length, top := 0, max(p.minScale, p.reserved)
 	for _, s := range p.series {
 		length = max(length, len(s.Values))
 		top = max(top, slices.Max(append([]float64{0}, s.Values...)))
+	}
+	for _, peaks := range p.peaks {
+		top = max(top, slices.Max(peaks))
 	}
 	if length < 2 {
 		return c, false
@@ -95,15 +99,25 @@ func drawChart(h *cluster.History, p chartSpec) (c chart, drawn bool) {
 	}
 	for i, s := range p.series {
 		line := chartLine{Summary: summarizeSeries(s.Values, p.format)}
+		if p.peaks != nil {
+			line.Summary = summarizePeaks(s.Values, p.peaks[i], p.format)
+		}
 		if line.Summary == "" {
 			continue
 		}
 		drawn = true
 		line.Path, line.Area = svgPaths(s.Values, length, top)
 		if len(p.series) > 1 {
-			line.Name, line.Area = p.names[i], ""
-		} else if p.reserved > 0 || showLimit {
-			line.Name = "used"
+			line.Area = ""
+		}
+		if p.peaks != nil {
+			line.Area = peakArea(s.Values, p.peaks[i], top)
+		}
+		if p.names != nil {
+			line.Name = p.names[i]
+		}
+		if line.Name == "" && (p.reserved > 0 || showLimit) {
+			line.Name = "Used"
 		}
 		c.Lines = append(c.Lines, line)
 	}
@@ -112,6 +126,8 @@ func drawChart(h *cluster.History, p chartSpec) (c chart, drawn bool) {
 	c.XAxis, c.XFormat = []int64{start, start + third, h.End - third, h.End}, "minute"
 	if third < int64(2*time.Minute) {
 		c.XFormat = "second"
+	} else if third > int64(24*time.Hour) {
+		c.XFormat = "day"
 	}
 	for _, at := range p.starts {
 		if at > start && at <= h.End {
@@ -165,6 +181,33 @@ func summarizeSeries(values []float64, format func(float64) string) string {
 	return fmt.Sprintf("%s, min %s, max %s", now, format(lowest), format(highest))
 }
 
+// summarizePeaks returns the overall mean and peak as text, or "" if no value is known.
+func summarizePeaks(means, peaks []float64, format func(float64) string) string {
+	sum, known := 0.0, 0
+	for _, mean := range means {
+		if mean != cluster.NotMeasured {
+			sum, known = sum+mean, known+1
+		}
+	}
+	if known == 0 {
+		return ""
+	}
+	return fmt.Sprintf("mean %s, peak %s", format(sum/float64(known)), format(slices.Max(peaks)))
+}
+
+// peakArea returns the path of the area between the means and the peaks: one bar for each step whose
+// peak is visibly higher.
+func peakArea(means, peaks []float64, top float64) string {
+	var path strings.Builder
+	edge := func(halfSteps int) int { return min(max(chartWidth*halfSteps/(2*(len(means)-1)), 0), chartWidth) }
+	for i, mean := range means {
+		if low, high := heightOf(mean, top), heightOf(peaks[i], top); mean != cluster.NotMeasured && high < low {
+			fmt.Fprintf(&path, "M%d %dV%dH%dV%dZ", edge(2*i-1), low, high, edge(2*i+1), low)
+		}
+	}
+	return path.String()
+}
+
 func heightOf(value, top float64) int { return chartHeight - int(value/top*chartHeight+.5) }
 
 // svgPaths returns the paths of a line and the area below it. The last value is at the right edge,
@@ -189,6 +232,9 @@ func svgPaths(values []float64, length int, top float64) (line, area string) {
 			fmt.Fprintf(&below, "L%d %d", x, y)
 		} else {
 			fmt.Fprintf(&along, "M%d %d", x, y)
+			if at+step >= length || slices.Max(values[at+1:at+step+1]) == cluster.NotMeasured {
+				along.WriteString("m-1 0h2") // a single value is a dot
+			}
 			fmt.Fprintf(&below, "M%d %dV%d", x, chartHeight, y)
 		}
 		drawing = true
@@ -217,7 +263,7 @@ func findSeries(h *cluster.History, task string, figures ...cluster.Metric) (fou
 	return found
 }
 
-// cpuChart returns the CPU chart of a task or, for "", of a node. It is in MHz, like reservations,
+// cpuChart returns the CPU chart of a task. It is in MHz, like reservations,
 // unless coreMHz is 0.
 func cpuChart(h *cluster.History, task string, coreMHz float64, reservedMHz int) chartSpec {
 	series := findSeries(h, task, cluster.MetricCPU)
@@ -280,7 +326,7 @@ func allocCharts(a *cluster.Allocation, coreMHz float64, h *cluster.History) *ch
 		c.add(h, cpu)
 		c.add(h, chartSpec{title: title("memory"), format: formatBytes, unit: 1024, minScale: 1 << 20, reserved: float64(r.MemoryMB) * (1 << 20), limit: float64(r.MemoryMaxMB) * (1 << 20),
 			series: findSeries(h, t.Name, cluster.MetricMemory), starts: starts, restarts: int(t.Restarts)})
-		c.add(h, chartSpec{title: title("network"), format: formatRate, minScale: 1000, names: []string{"received", "sent"}, series: findSeries(h, t.Name, cluster.MetricReceived, cluster.MetricSent), starts: starts, restarts: int(t.Restarts)})
+		c.add(h, chartSpec{title: title("network"), format: formatRate, minScale: 1000, names: []string{"Received", "Sent"}, series: findSeries(h, t.Name, cluster.MetricReceived, cluster.MetricSent), starts: starts, restarts: int(t.Restarts)})
 	}
 	for _, s := range h.Series {
 		if s.Figure == cluster.MetricPassed && slices.ContainsFunc(s.Values, func(v float64) bool { return v != cluster.NotMeasured && v < 100 }) {
@@ -291,26 +337,6 @@ func allocCharts(a *cluster.Allocation, coreMHz float64, h *cluster.History) *ch
 }
 
 func formatPercent(n float64) string { return formatUnits(n, 1e9, "%") }
-
-// nodeCharts returns a node's charts, or nil without a history. They show the current reservations
-// of load, which may be nil.
-func nodeCharts(n *cluster.Node, load *api.NodeLoad, h *cluster.History) *chartSet {
-	if h == nil {
-		return nil
-	}
-	c := &chartSet{Address: api.NodePage(n.ID) + "/curves"}
-	if load == nil {
-		load = &api.NodeLoad{}
-	}
-	cpu := cpuChart(h, "", coreSpeedOf(n), load.CPU)
-	cpu.title, cpu.limit = "CPU", float64(n.NodeResources.Cpu.CpuShares)
-	c.add(h, cpu)
-	c.add(h, chartSpec{title: "Memory", format: formatBytes, unit: 1024, minScale: 1 << 20, reserved: float64(load.MemoryMB) * (1 << 20),
-		limit: float64(n.NodeResources.Memory.MemoryMB) * (1 << 20), series: findSeries(h, "", cluster.MetricMemory)})
-	c.add(h, chartSpec{title: "Network", format: formatRate, minScale: 1000, names: []string{"received", "sent"}, series: findSeries(h, "", cluster.MetricReceived, cluster.MetricSent)})
-	c.add(h, chartSpec{title: "Disk I/O", format: formatRate, minScale: 1000, names: []string{"read", "written"}, series: findSeries(h, "", cluster.MetricRead, cluster.MetricWritten)})
-	return c
-}
 
 func (c *chartSet) add(h *cluster.History, p chartSpec) {
 	if one, drawn := drawChart(h, p); drawn {
@@ -336,24 +362,5 @@ func showAllocCharts(v *pageRequest) error {
 		return err
 	}
 	v.renderStatic(http.StatusOK, "charts", a.Name(), chartsPage{Name: a.Name(), Back: api.AllocationPage(a.ID), Charts: allocCharts(a, v.coreSpeed(ctx, a.NodeID), history)})
-	return nil
-}
-
-func showNodeCharts(v *pageRequest) error {
-	ctx, cancel := v.withTimeout()
-	defer cancel()
-	id, err := v.nodeID()
-	if err != nil {
-		return err
-	}
-	node, _, err := v.Node(ctx, id, api.Query{Stale: true})
-	if err != nil {
-		return err
-	}
-	history, err := v.NodeHistory(ctx, id)
-	if err != nil {
-		return err
-	}
-	v.renderStatic(http.StatusOK, "charts", node.Name, chartsPage{Name: node.Name, Back: api.NodePage(id), Charts: nodeCharts(node, v.nodeLoads(ctx)(id), history)})
 	return nil
 }

@@ -23,6 +23,7 @@ func TestChartPathsAndSummaries(t *testing.T) {
 	}{
 		{"a line", chartSpec{series: []cluster.Series{series(0, 100, 50)}, format: formatPercent, minScale: 1}, "now 50\u00a0%, min 0\u00a0%, max 100\u00a0%", "M0 100L300 0L600 50", 0},
 		{"a gap", chartSpec{series: []cluster.Series{series(1, 1, -1, 1, 1)}, format: formatPercent, minScale: 1}, "now 1\u00a0%, min 1\u00a0%, max 1\u00a0%", "M0 0L150 0M450 0L600 0", 0},
+		{"a dot", chartSpec{series: []cluster.Series{series(1, -1, 1)}, format: formatPercent, minScale: 1}, "now 1\u00a0%, min 1\u00a0%, max 1\u00a0%", "M0 0m-1 0h2M600 0m-1 0h2", 0},
 		{"a series that has ended", chartSpec{series: []cluster.Series{series(1, 2, -1)}, format: formatPercent, minScale: 1}, "no current value, min 1\u00a0%, max 2\u00a0%", "M0 50L300 0", 0},
 		{"two series with different starts", chartSpec{series: []cluster.Series{series(0, 0, 0), series(9, 9)}, names: []string{"in", "out"}, format: formatRate, minScale: 1},
 			"now 0\u00a0B/s, min 0\u00a0B/s, max 0\u00a0B/s; now 9\u00a0B/s, min 9\u00a0B/s, max 9\u00a0B/s", "M0 100L300 100L600 100", 0},
@@ -46,13 +47,11 @@ func TestChartPathsAndSummaries(t *testing.T) {
 	}
 }
 
-func TestPagesHaveCharts(t *testing.T) {
+func TestAllocationPageHasCharts(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()
-	node, alloc := cluster.ID{7}, cluster.ID{7}
+	alloc := cluster.ID{7}
 	for path, wants := range map[string][]string{
-		"/ui/clients/" + node.String():                  {"<figcaption>CPU", "Network", "Received"},
-		"/ui/clients/" + node.String() + "/curves":      {"<figcaption>CPU", `data-refresh="/ui/clients/`},
 		"/ui/allocations/" + alloc.String():             {"<figcaption>CPU", "Memory"},
 		"/ui/allocations/" + alloc.String() + "/curves": {"Memory", `data-refresh="/ui/allocations/`},
 	} {

@@ -75,7 +75,7 @@ func since(t time.Time) template.HTML {
 }
 
 // clockLayouts are the formats of clock. script.js has the same names.
-var clockLayouts = map[string]string{"date": "2 Jan 2006, 15:04:05 UTC", "minute": "15:04 UTC", "second": "15:04:05"}
+var clockLayouts = map[string]string{"date": "2 Jan 2006, 15:04:05 UTC", "day": "2 Jan", "minute": "15:04 UTC", "second": "15:04:05"}
 
 // clock returns a <time> element with an absolute time in UTC. The script converts it to the user's
 // time zone.

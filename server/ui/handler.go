@@ -42,7 +42,7 @@ func New(c Config) http.Handler {
 	act("jobs/run", planOrRun)
 	h.pages.Handle("GET /ui/clients", h.sharedPageHandler(showNodes))
 	h.pages.Handle("GET /ui/clients/{node}", h.sharedPageHandler(showNode))
-	page("clients/{node}/curves", showNodeCharts)
+	page("clients/{node}/curves", showNodeHistory)
 	act("clients/{node}", changeNode)
 	page("clients/{node}/drain", showDrain)
 	h.pages.Handle("GET "+impactURL, h.sharedPageHandler(showImpacts))

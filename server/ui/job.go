@@ -39,7 +39,8 @@ type jobPage struct {
 	Schedule   *scheduleSection // nil unless the job is periodic
 	URLs       []publicURL
 	Images     []taskImage
-	HasLogs    bool // an allocation has started
+	History    *historySection // nil for a launch, which counts for its parent
+	HasLogs    bool            // an allocation has started
 	May        jobPermissions
 }
 
@@ -283,6 +284,9 @@ func showJob(v *pageRequest) error {
 	p.Project, p.Services = syncjob.ProjectOf(p.Job), endpointsOf(p.Job, registered)
 	p.URLs, p.Images = v.publicURLs(ctx, p.Job), imagesOf(p.Job)
 	p.HasLogs = slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return len(a.TaskStates) > 0 })
+	if p.Job.ParentID == "" {
+		p.History = v.embeddedHistory(ctx, v.jobSubject(key))
+	}
 	p.addAllocs(allocs)
 	p.addVersions(versions, back)
 	if deployment != nil && deployment.JobVersion == p.Job.Version {
@@ -569,6 +573,7 @@ func (pr *pageRequest) startJob(ctx context.Context, key cluster.JobKey, q api.Q
 
 func (h *handler) jobRoutes() {
 	h.pages.Handle("GET /ui/jobs/{job}", h.sharedPageHandler(showJob))
+	h.pages.Handle("GET /ui/jobs/{job}/curves", h.pageHandler(showJobHistory))
 	h.pages.Handle("POST /ui/jobs/{job}/{action}", h.pageHandler(changeJob))
 	h.pages.Handle("POST /ui/jobs/{job}/restart", h.pageHandler(restartJob))
 	h.pages.Handle("POST /ui/jobs/{job}/launch", h.pageHandler(launchJob))

@@ -24,7 +24,7 @@ type nodePage struct {
 	Error     string
 	Drivers   []driverRow
 	Load      nodeLoad
-	Charts    *chartSet
+	History   *historySection
 	Running   []allocRow
 	MoreRuns  int
 	Impact    *nodeImpact // nil if the node is down, or there is no leader
@@ -97,9 +97,7 @@ func showNode(v *pageRequest) error {
 			}
 		}
 	})
-	var history *cluster.History
 	var stats *cluster.HostStats
-	wg.Go(func() { history, _ = v.NodeHistory(ctx, id) })
 	wg.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, usageTimeout)
 		defer cancel()
@@ -119,7 +117,8 @@ func showNode(v *pageRequest) error {
 			}
 		}
 	}
-	p.Load, p.Charts = newNodeLoad(&node.NodeResources, &node.ReservedResources, &load, stats), nodeCharts(node, &load, history)
+	p.Load = newNodeLoad(&node.NodeResources, &node.ReservedResources, &load, stats)
+	p.History = v.embeddedHistory(ctx, v.nodeSubject(node, &load))
 	slices.SortFunc(p.Running, func(a, b allocRow) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
 	if n := len(p.Running); n > 2*maxAllocs {
 		p.Running, p.MoreRuns = p.Running[:2*maxAllocs], n-2*maxAllocs

@@ -31,6 +31,7 @@ func (h *handler) projectRoutes() {
 	h.pages.Handle("GET /ui/projects/{project}", h.sharedPageHandler(showProject))
 	h.pages.Handle("POST /ui/projects/{project}/{action}", h.pageHandler(changeProject))
 	h.pages.Handle("GET /ui/projects/{project}/log", h.sharedPageHandler(showProjectLog))
+	h.pages.Handle("GET /ui/projects/{project}/curves", h.pageHandler(showProjectHistory))
 	h.pages.Handle("GET /ui/projects/{project}/edit", h.pageHandler(showStoredSource))
 	h.pages.Handle("GET /ui/projects/{project}/rollback", h.pageHandler(showRollback))
 	h.handleForm("/ui/projects/{project}/settings", editProject)
@@ -138,6 +139,7 @@ type projectPage struct {
 	Copy          []formField // the deploy key and the webhook's URL
 	Can           projectActions
 	MayReadLogs   bool
+	History       *historySection
 }
 
 // projectActions are the actions that the user may take and that would change something.
@@ -192,6 +194,7 @@ func showProject(v *pageRequest) error {
 		}
 		p.Issues = append(p.Issues, one)
 	}
+	p.History = v.embeddedHistory(ctx, v.projectSubject(key))
 	p.Copy = v.repositoryFields(key, project.DeployKey, project.HasWebhook)
 	return v.render("project", pageInfo{title: key.Name, section: "projects", topics: projectTopics, namespace: key.Namespace, index: meta.Index}, p)
 }

@@ -82,7 +82,7 @@ func serveAsset(w http.ResponseWriter, hr *http.Request) {
 // templates returns the page templates by name, each within the layout. They are parsed on first
 // use, so an agent whose UI is unused does not hold them.
 var templates = sync.OnceValue(func() map[string]*template.Template {
-	root := template.Must(template.New("layout.html").Funcs(templateFuncs).ParseFS(files, "files/layout.html", "files/partials.html"))
+	root := template.Must(template.New("layout.html").Funcs(templateFuncs).ParseFS(files, "files/layout.html", "files/*partials.html"))
 	all := map[string]*template.Template{}
 	names, err := fs.Glob(files, "files/*.html")
 	if err != nil {
@@ -90,7 +90,7 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 	}
 	for _, name := range names {
 		base := strings.TrimSuffix(path.Base(name), ".html")
-		if base == "layout" || base == "partials" {
+		if base == "layout" || strings.HasSuffix(base, "partials") {
 			continue
 		}
 		all[base] = template.Must(template.Must(root.Clone()).ParseFS(files, name))

@@ -10,7 +10,7 @@ import (
 // pageData maps each template to its data type. A missing page fails the test below.
 var pageData = map[string]any{
 	"audit": &auditPage{}, "images": &imageListPage{}, "impact": &impactPage{}, "nodes": &nodeListPage{}, "token_created": &createdTokenPage{}, "token_new": &newTokenPage{},
-	"access": &accessPage{}, "certificates": &certificateListPage{}, "cluster": &overviewPage{}, "charts": &chartsPage{}, "drain": &drainPage{}, "error": &errorPage{},
+	"access": &accessPage{}, "certificates": &certificateListPage{}, "cluster": &overviewPage{}, "charts": &chartsPage{}, "history": &historyPage{}, "drain": &drainPage{}, "error": &errorPage{},
 	"backup_files": &backupFilesPage{}, "file": &filePage{}, "files": &filesPage{}, "ingress": &ingressPage{}, "alloc": &allocPage{}, "job": &jobPage{}, "jobs": &jobListPage{}, "node": &nodePage{},
 	"redirect": new(string), "policy": &policyPage{}, "restart": &restartPage{}, "run": &runPage{}, "search": &searchPage{}, "service": &servicePage{}, "services": &serviceListPage{},
 	"signin": &signInPage{}, "terminal": &terminalPage{}, "variable": &variablePage{}, "variable_new": &newVariablePage{}, "variables": &variableListPage{},

@@ -31,7 +31,7 @@ func (test *testUI) populate() {
 	deployment.Status = cluster.DeploymentRunning
 	diff := filled[cluster.JobDiff]()
 	machine := filled[cluster.Node]()
-	machine.Status, machine.DrainStrategy = cluster.NodeStatusReady, nil
+	machine.ID, machine.Status, machine.DrainStrategy = one.ID, cluster.NodeStatusReady, nil
 	frame, _ := json.Marshal(cluster.FileFrame{File: "log", Data: []byte(hostileText)})
 	at, of := "GET /v1/allocation/"+one.ID.String(), "GET /v1/client/allocation/"+one.ID.String()
 	history := cluster.History{Interval: 1, End: 9, Series: []cluster.Series{{Subject: cluster.Subject{Task: hostileText, Service: hostileText, Check: hostileText, Figure: cluster.MetricPassed}, Values: []float64{0, 100}}}}
@@ -69,6 +69,7 @@ func (test *testUI) populate() {
 		"GET /v1/node/" + one.ID.String() + "/drain": filled[[]cluster.Move](),
 	}
 	test.populateAccess()
+	test.populateHistory()
 }
 
 // editable matches text that the browser sends back. bidiOverride matches visible text with a

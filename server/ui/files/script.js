@@ -474,7 +474,7 @@
   }
   // The formats of absolute times, by their names in funcs.go.
   const minute = { hour: "2-digit", minute: "2-digit", hourCycle: "h23" }, second = { ...minute, second: "2-digit" };
-  const clockFormats = { minute, second, date: { ...second, year: "numeric", month: "short", day: "numeric" } };
+  const clockFormats = { minute, second, day: { month: "short", day: "numeric" }, date: { ...second, year: "numeric", month: "short", day: "numeric" } };
   function updateTimes() {
     for (const [name, format] of Object.entries(clockFormats)) {
       for (const time of document.querySelectorAll(`time[data-exact=${name}]`)) {
