@@ -27,6 +27,7 @@ import (
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/text/bytesize"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -86,6 +87,7 @@ func (a *agent) openClient() error {
 		Volumes: func() []cluster.Volume { return a.client.Volumes() },
 	})
 	reserved := c.Client.Reserved
+	logRetentionBytes, _ := bytesize.ParseBinary(c.Client.LogRetentionSize) // validated
 	a.client, err = work.Open(work.Config{
 		Dir: a.dir.Client(), AllocDir: a.dir.Allocs(), NodeID: a.id, Name: c.Name, Datacenter: c.Datacenter,
 		NodePool: c.Client.NodePool, NodeClass: c.Client.NodeClass, Meta: c.Client.Meta,
@@ -102,6 +104,7 @@ func (a *agent) openClient() error {
 		ClusterID:        a.identity.Cluster(),
 		Drivers:          a.drivers, OtherNames: a.driverAliases, Control: a.serverClient, Movers: a.serverClient.Volumes(), Fence: fenceOf(a.supervisor), StopTasks: c.Dev, MaxKillTimeout: c.Client.MaxKillTimeout,
 		GCInterval: c.Client.GCInterval, GCMaxAllocs: c.Client.GCMaxAllocs, GCDiskUsage: c.Client.GCDiskUsage, Logger: a.logger,
+		LogRetention: c.Client.LogRetention, LogRetentionBytes: logRetentionBytes,
 		MaxGracePeriod:  c.Client.MaxGracePeriod,
 		StopPolicies:    stopPoliciesOf(a.supervisor),
 		BootID:          os.Getenv(envBootID),

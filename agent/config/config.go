@@ -211,6 +211,12 @@ type Client struct {
 	// The number of finished allocations to keep. Garbage collection removes the oldest ones beyond
 	// it.
 	GCMaxAllocs int `hcl:"gc_max_allocs"`
+	// How long the node keeps the logs of an allocation after garbage collection has removed its
+	// directory. `0` turns the log archive off, and deletes it.
+	LogRetention time.Duration `hcl:"log_retention"`
+	// The size limit of the compressed log archive, at least `1MB`. The job that uses the most loses
+	// its oldest logs first. `0` turns the archive off, and deletes it.
+	LogRetentionSize string `hcl:"log_retention_size"`
 	// Host directories that jobs may mount, by name.
 	HostVolumes map[string]HostVolume `hcl:"host_volume" mild:"yes"`
 	// Host addresses on which jobs may publish ports, by name.
@@ -462,6 +468,7 @@ func defaultsFor(m hostInfo, dev bool) Agent {
 			MinDynamicPort: 20000, MaxDynamicPort: 32000,
 			MaxKillTimeout: 30 * time.Second,
 			GCInterval:     time.Minute, GCDiskUsage: 80, GCMaxAllocs: 50,
+			LogRetention: 7 * 24 * time.Hour, LogRetentionSize: "1GB",
 			Backup:      VolumeBackup{Interval: defaultBackupInterval, Keep: 14},
 			Replication: Replication{ResyncRate: defaultResyncRate, CompareInterval: 7 * 24 * time.Hour},
 			Watchdog:    Watchdog{Device: "/dev/watchdog", Timeout: 15 * time.Second},

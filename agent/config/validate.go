@@ -353,6 +353,12 @@ func (c *Agent) checkClient() error {
 	if !(l.GCDiskUsage > 0 && l.GCDiskUsage <= 100) {
 		return fmt.Errorf("client.gc_disk_usage_threshold is %g: expected a percentage above 0 and up to 100", l.GCDiskUsage)
 	}
+	if l.LogRetention < 0 {
+		return fmt.Errorf("client.log_retention is %s: expected a duration such as \"168h\", or 0", l.LogRetention)
+	}
+	if n, ok := bytesize.ParseBinary(cmp.Or(l.LogRetentionSize, "0")); !ok || n > 0 && n < 1<<20 {
+		return fmt.Errorf("client.log_retention_size is %.40q: expected a size of at least 1MB, or 0", l.LogRetentionSize)
+	}
 	for _, setting := range []any{l.Artifact, l.HostVolumes, l.HostNetworks} {
 		if err := checkLenient(setting); err != nil {
 			return err

@@ -145,6 +145,11 @@ type Config struct {
 	GCDiskUsage    float64       // percent of AllocDir's disk above which finished allocations are removed; 0: 80
 	Logger         *slog.Logger  // nil discards logs
 	BootID         string        // identifies the host's current boot; "": the kernel's boot ID
+
+	// LogRetention and LogRetentionBytes limit the archive of the logs of garbage-collected
+	// allocations. If either is 0, there is no archive.
+	LogRetention      time.Duration
+	LogRetentionBytes int64
 }
 
 func (c Config) withDefaults() (Config, error) {

@@ -37,7 +37,8 @@ func (n *Node) triggerGC() {
 	wakeup.Send(n.gcTrigger)
 }
 
-// gc removes finished allocations: those that the servers no longer list, and then the oldest while
+// gc trims the log archive, so that it is the first to go when the disk fills. It then removes finished
+// allocations: those that the servers no longer list or whose logs were purged, and the oldest while
 // there are more than GCMaxAllocs or the disk is too full. Recently finished allocations, whose
 // logs are needed most, are spared until the disk is almost full. An allocation is kept until the
 // servers have its final status, and while a request reads it, so that a log stream reaches the
@@ -45,6 +46,7 @@ func (n *Node) triggerGC() {
 func (n *Node) gc(ctx context.Context) {
 	n.gcMu.Lock()
 	defer n.gcMu.Unlock()
+	n.trimLogArchive()
 	n.gcLostAllocs()
 	var ended []*allocRunner
 	for _, r := range n.allRunners() {
@@ -68,7 +70,8 @@ func (n *Node) gc(ctx context.Context) {
 		}
 		age := now() - r.record().finishedAt()
 		awaitsMigration := r.record().group().EphemeralDisk.Inherits() && age < int64(gcMinAge) // its replacement, possibly on another node, needs the data
-		if !r.forgotten.Load() && (count <= n.config.GCMaxAllocs || awaitsMigration) && !diskRequiresGC(use, n.config.GCDiskUsage, time.Duration(age)) {
+		if !r.forgotten.Load() && (count <= n.config.GCMaxAllocs || awaitsMigration) && !diskRequiresGC(use, n.config.GCDiskUsage, time.Duration(age)) &&
+			!n.areLogsPurged(r) {
 			continue
 		}
 		if err := n.removeAlloc(r); err != nil {
@@ -132,9 +135,10 @@ func (n *Node) diskUsedPercent() float64 {
 	return use.UsedPercent
 }
 
-// removeAlloc removes a finished allocation. The journal entry goes last, so that it exists as long
-// as files may remain.
+// removeAlloc archives the logs of a finished allocation and removes it. The journal entry goes last,
+// so that it exists as long as files may remain.
 func (n *Node) removeAlloc(r *allocRunner) error {
+	n.archiveLogs(r)
 	n.removeSecrets(r)
 	n.unmountScratch(r)
 	if err := fstree.RemoveAll(string(n.allocDir(r.id))); err != nil {

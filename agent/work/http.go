@@ -22,7 +22,7 @@ import (
 )
 
 // Handler serves the routes that only this node can handle: /v1/client/stats, /v1/client/history,
-// /v1/client/metadata, /v1/client/allowance/…, /v1/client/gc, /v1/client/fs/…, /v1/client/volume/:id,
+// /v1/client/metadata, /v1/client/allowance/…, /v1/client/gc, /v1/client/fs/…, /v1/client/logs, /v1/client/volume/:id,
 // /v1/client/volume-size/:id, /v1/client/anonymous-volume/:id and /v1/client/allocation/:id/… It neither
 // authenticates nor forwards: the caller must do both.
 func (n *Node) Handler() http.Handler {
@@ -52,10 +52,19 @@ func (n *Node) Handler() http.Handler {
 	mux.Handle("/v1/client/volume/{volume}/progress", handleRoute(get, n.withVolume(n.serveProgress)))
 	mux.Handle("/v1/client/volume/{volume}", handleRoute(put+" DELETE", n.serveVolume))
 	for verb, serve := range map[string]func(*allocRunner, http.ResponseWriter, *http.Request) error{
-		"ls": n.serveList, "stat": n.serveStat, "cat": n.serveCat, "readat": n.serveReadAt, "stream": n.serveStream, "logs": n.serveLogs,
+		"ls": n.serveList, "stat": n.serveStat, "cat": n.serveCat, "readat": n.serveReadAt, "stream": n.serveStream,
 	} {
 		mux.Handle("/v1/client/fs/"+verb+"/{alloc...}", handleRoute(get, n.withAlloc(serve)))
 	}
+	mux.Handle("/v1/client/fs/logs/{alloc...}", handleRoute(get, func(w http.ResponseWriter, r *http.Request) error {
+		if id, err := cluster.ParseID(r.PathValue("alloc")); err == nil && n.runner(id) == nil {
+			return n.serveArchivedLog(id, w, r)
+		}
+		return n.withAlloc(n.serveLogs)(w, r)
+	}))
+	mux.Handle("GET /v1/client/logs", handleRoute(get, n.serveLogSearch))
+	mux.Handle("DELETE /v1/client/logs", handleRoute("DELETE", n.serveLogPurge))
+	mux.Handle("/v1/client/logs/jobs", handleRoute(get, n.serveLogJobs))
 	for verb, one := range map[string]struct {
 		methods string
 		serve   func(*allocRunner, http.ResponseWriter, *http.Request) error
@@ -410,33 +419,45 @@ func (n *Node) serveStream(run *allocRunner, w http.ResponseWriter, r *http.Requ
 	return n.serveSource(run, w, r, from, q)
 }
 
-func (n *Node) serveLogs(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
-	query := r.URL.Query()
-	q, err := parseStreamQuery(query, false)
-	if err != nil {
-		return err
+// logQuery is the parameters of a request for one log.
+type logQuery struct {
+	allocfs.StreamOptions
+	task, stream string
+}
+
+func parseLogQuery(query url.Values) (q logQuery, err error) {
+	if q.StreamOptions, err = parseStreamQuery(query, false); err != nil {
+		return q, err
 	}
 	backlog, err := boolParam(query, "backlog", true)
 	if err != nil {
-		return err
+		return q, err
 	}
 	q.WholeFile = backlog && q.Follow && q.FromEnd && q.Offset == 0 // how `nomad alloc logs -f` asks for the log so far
 	if q.Timestamps, err = boolParam(query, "timestamps", false); err != nil {
-		return err
+		return q, err
 	}
 	if text := query.Get("since"); text != "" {
 		if q.Since, err = strconv.ParseInt(text, 10, 64); err != nil {
-			return cluster.Errorf(cluster.CodeInvalid, "parameter since must be a time in Unix nanoseconds, not %.40q", text)
+			return q, cluster.Errorf(cluster.CodeInvalid, "parameter since must be a time in Unix nanoseconds, not %.40q", text)
 		}
 	}
-	q.File = query.Get("file")
-	task, kind := query.Get("task"), query.Get("type")
+	q.File, q.task, q.stream = query.Get("file"), query.Get("task"), query.Get("type")
 	switch {
-	case task == "":
-		return cluster.Errorf(cluster.CodeInvalid, "parameter task is required")
-	case kind != "stdout" && kind != "stderr":
-		return cluster.Errorf(cluster.CodeInvalid, "parameter type must be stdout or stderr, not %.40q", kind)
+	case q.task == "":
+		return q, cluster.Errorf(cluster.CodeInvalid, "parameter task is required")
+	case q.stream != "stdout" && q.stream != "stderr":
+		return q, cluster.Errorf(cluster.CodeInvalid, "parameter type must be stdout or stderr, not %.40q", q.stream)
 	}
+	return q, nil
+}
+
+func (n *Node) serveLogs(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	parsed, err := parseLogQuery(r.URL.Query())
+	if err != nil {
+		return err
+	}
+	q, task, kind := parsed.StreamOptions, parsed.task, parsed.stream
 	rec := run.record()
 	at := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == task })
 	if at < 0 {

@@ -30,6 +30,7 @@ import (
 	"github.com/cluster/cluster/agent/work/internal/depwatch"
 	"github.com/cluster/cluster/agent/work/internal/diskhealth"
 	"github.com/cluster/cluster/agent/work/internal/fingerprint"
+	"github.com/cluster/cluster/agent/work/internal/logstore"
 	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
 	"github.com/cluster/cluster/agent/work/internal/probe"
 	"github.com/cluster/cluster/agent/work/internal/subpath"
@@ -58,6 +59,7 @@ type Node struct {
 	fetcher    *artifact.Fetcher
 	volumes    *nodevolumes.Manager
 	anonymous  *anonvolumes.Store
+	logArchive *logstore.Archive
 	lastUsage  lastUsage // for the stats routes
 	history    usageHistory
 	counters   failureCounters
@@ -143,6 +145,7 @@ func Open(config Config) (*Node, error) {
 		taskStarted: make(chan struct{}, 1),
 	}
 	n.disks = diskhealth.New()
+	n.logArchive = n.newLogArchive()
 	n.volumes = nodevolumes.New(nodevolumes.Config{
 		Host: volumeHost{n}, Store: volumes, Migrator: config.Movers, Replicas: config.Replicas, Shares: config.Shares,
 		Drivers: config.Drivers, StateDir: config.Dir, Logger: n.log, ClusterID: config.ClusterID,

@@ -33,8 +33,8 @@ type Query struct {
 	Tail int
 	// TailEach applies Tail to each stream of each replica's tasks, instead of to all lines.
 	TailEach bool
-	// Positions requests a Position for each log that can still grow. Such a log's last line is
-	// left out if it is incomplete.
+	// Positions requests a Position for each log that is not archived. An incomplete last line is
+	// left out if the log can still grow.
 	Positions bool
 }
 
