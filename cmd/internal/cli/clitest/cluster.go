@@ -114,6 +114,10 @@ func (f *Cluster) ServeHTTP(reply http.ResponseWriter, r *http.Request) {
 		return
 	}
 	handle := f.Handlers[route]
+	if handle == nil && r.URL.Path == api.LogsSearch.Path { // as on a server that cannot search
+		http.NotFound(reply, r)
+		return
+	}
 	if handle == nil {
 		http.Error(reply, "unknown route "+r.URL.Path, http.StatusNotFound)
 		return

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
@@ -22,8 +23,8 @@ func composeLogs(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "logs", Short: "print the output of a project's containers", Args: "[SERVICE…]", MaxArgs: -1,
 		Long: "With --follow, lines from all nodes are merged in time order, and new containers and services are included.\n" +
-			"With --since, --until or --timestamps, all lines are printed in time order.\n" + tasklog.TimeHelp,
-		Example: "cluster compose logs -f\ncluster compose logs --tail 100 web db\ncluster compose logs -t --since 10m",
+			"With --since, --until, --grep or --timestamps, all lines are printed in time order.\n" + tasklog.SearchHelp,
+		Example: "cluster compose logs -f\ncluster compose logs --tail 100 web db\ncluster compose logs -t --since 10m\ncluster compose logs --since 24h --grep timeout",
 		Flags: composeFlags(append([]cli.Flag{
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "follow the logs"},
 			&cli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "start with the last `N` lines of each log (default: all)"},
@@ -57,6 +58,9 @@ func printProjectLogs(c *cli.Context) (err error) {
 	if err == nil && len(services) == 0 {
 		err = p.errNotDeployed()
 	}
+	if times.Searches() && (err == nil && index == 0 || cluster.CodeOf(err) == cluster.CodeNotFound) {
+		return p.searchLogs(*times, services, tail, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -82,6 +86,27 @@ func printProjectLogs(c *cli.Context) (err error) {
 		}
 	}
 	return nil
+}
+
+// searchLogs also finds the services that were removed. notDeployed is the result if those have no logs.
+func (p *composeProject) searchLogs(times tasklog.Range, services []deploy.Service, tail int, notDeployed error) error {
+	byName := func(name string) deploy.Service {
+		return deploy.Service{Name: name, Job: &cluster.Job{Namespace: p.namespace, ID: project.JobID(p.name, name)}}
+	}
+	jobs := tasklog.JobSet{Running: p.runningLogs(), NoLogs: notDeployed}
+	if p.NArg() == 0 {
+		jobs.Project = p.name
+		jobs.Former = func(job string) *tasklog.JobStreamer {
+			return p.logStreamers(append(slices.Clip(services), byName(project.ServiceName(p.name, job))), tail)[len(services)]
+		}
+	} else if notDeployed != nil {
+		services = nil
+		for _, name := range p.Args().Slice() {
+			services = append(services, byName(name))
+		}
+	}
+	jobs.Jobs = p.logStreamers(services, tail)
+	return tasklog.PrintTimedJobs(p.Context, times, jobs, p.Bool("follow"))
 }
 
 // runningLogs returns a tasklog.JobSet.Running for the services that the arguments select. It reads

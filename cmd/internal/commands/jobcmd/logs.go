@@ -4,7 +4,6 @@ package jobcmd
 
 import (
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/server/api"
 )
@@ -16,9 +15,9 @@ func jobLogs(app *cli.App) *cli.Command {
 			"order, new allocations are included, and the command exits when the job stops. Without -f, the\n" +
 			"running allocations are printed one after another, or the most recently stopped ones if none is\n" +
 			"running.\n\n" +
-			"With -since, -until or -timestamps, all lines are printed in time order. -since and -until also\n" +
-			"include the stopped allocations that ran in that time.\n" + tasklog.TimeHelp,
-		Example: "cluster job logs -f web\ncluster job logs -tail 100 web server\ncluster job logs -since 1h -until 30m -timestamps web",
+			"With -since, -until, -grep or -timestamps, all lines are printed in time order. A search also\n" +
+			"includes the job's launches, and finds a job that no longer exists by its full ID.\n" + tasklog.SearchHelp,
+		Example: "cluster job logs -f web\ncluster job logs -tail 100 web server\ncluster job logs -since 1h -until 30m -timestamps web\ncluster job logs -since 24h -grep '(?i)error' web",
 		Flags: append([]cli.Flag{
 			&cli.BoolFlag{Name: "f", Usage: "follow the logs"},
 			&cli.GenericFlag{Name: "tail", Value: &cli.LineCountValue{DefaultCount: tasklog.DefaultTailLines}, Usage: "start with the last `N` lines of each log (10 if N is omitted)"},
@@ -33,7 +32,7 @@ func jobLogs(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			key, err := resolve.Job(c, client, c.Args().First())
+			key, err := tasklog.FindJob(c, client, c.Args().First(), times)
 			if err != nil {
 				return err
 			}
@@ -53,7 +52,7 @@ func jobLogs(app *cli.App) *cli.Command {
 				l.Streams = append(l.Streams, tasklog.Stream{Name: "stderr", To: c.App.Stderr})
 			}
 			if times != nil {
-				return tasklog.PrintTimedJobs(c, *times, tasklog.JobSet{Jobs: []*tasklog.JobStreamer{l}}, c.Bool("f"))
+				return tasklog.PrintTimedJobs(c, *times, tasklog.JobSet{Jobs: []*tasklog.JobStreamer{l}, NoLogs: l.CheckFilter(c.Ctx())}, c.Bool("f"))
 			}
 			if !c.Bool("f") {
 				return l.Print(c.Ctx())

@@ -3,8 +3,10 @@
 package jobcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
@@ -22,7 +24,8 @@ func jobStop(app *cli.App, name string) *cli.Command {
 			"job again.",
 		Example: "cluster job stop web\ncluster job stop web worker\ncluster job stop -yes we\ncluster job stop -purge web",
 		Flags: []cli.Flag{cli.DetachFlag(), cli.VerboseFlag(),
-			&cli.BoolFlag{Name: "purge", Usage: "delete the job and its history; requires the full ID or -yes"},
+			&cli.BoolFlag{Name: "purge", Usage: "delete the job and its history, but not its logs; requires the full ID or -yes"},
+			&cli.BoolFlag{Name: "purge-logs", Usage: "like -purge, and also delete the job's logs on all nodes, even if the job no longer exists"},
 			&cli.BoolFlag{Name: "yes", Usage: "do not prompt, and accept an ID prefix for stopping or purging"},
 			&cli.StringFlag{Name: "eval-priority", Usage: "evaluation priority `N`, from 1 to 100 (default: the job's priority)"},
 			cli.NoShutdownDelayFlag(),
@@ -37,11 +40,15 @@ func stopJobs(c *cli.Context, client *api.Client) error {
 	if err != nil {
 		return err
 	}
-	jobs, err := jobsFromArgs(c, client)
+	inputs, purged, err := splitRemovedJobs(c, client)
 	if err != nil {
 		return err
 	}
-	for i, input := range c.Args().Slice() {
+	jobs, err := findJobs(c, client, inputs)
+	if err != nil {
+		return err
+	}
+	for i, input := range inputs {
 		if err := confirmStop(c, input, jobs[i].ID); err != nil {
 			return err
 		}
@@ -49,14 +56,17 @@ func stopJobs(c *cli.Context, client *api.Client) error {
 	evals := make([]cluster.ID, len(jobs))
 	for i, job := range jobs {
 		q.Namespace = job.Namespace
-		resp, err := client.DeregisterJob(c.Ctx(), job.ID, c.Bool("purge"), q)
+		resp, err := client.DeregisterJob(c.Ctx(), job.ID, c.Bool("purge") || c.Bool("purge-logs"), q)
 		if err != nil {
 			return fmt.Errorf("stop job %q: %w", job.ID, err)
 		}
-		evals[i] = resp.EvalID
+		if evals[i] = resp.EvalID; c.Bool("purge-logs") {
+			purged = append(purged, job.Key())
+		}
 	}
+	logsErr := purgeLogs(c, client, purged)
 	display.WarnIfBrokerPaused(c, client)
-	return monitorEach(c, jobs, func(i int) error {
+	err = monitorEach(c, jobs, func(i int) error {
 		job := *jobs[i]
 		switch {
 		case job.IsTemplate():
@@ -69,6 +79,51 @@ func stopJobs(c *cli.Context, client *api.Client) error {
 		job.Stop = true
 		return jobwatch.Monitor(c, client, jobwatch.Target{Job: &job, EvalID: evals[i], Until: jobwatch.UntilStopped, FullIDs: c.Bool("verbose")})
 	})
+	return cmp.Or(logsErr, err)
+}
+
+// splitRemovedJobs separates the arguments of -purge-logs that are not the full ID of an existing job.
+// They are taken as the full IDs of removed jobs, and never as prefixes.
+func splitRemovedJobs(c *cli.Context, client *api.Client) (inputs []string, removed []cluster.JobKey, err error) {
+	if !c.Bool("purge-logs") {
+		return c.Args().Slice(), nil, nil
+	}
+	for _, input := range c.Args().Slice() {
+		key := cluster.JobKey{Namespace: c.Namespace(cluster.DefaultNamespace), ID: input}
+		switch _, _, err := client.Job(c.Ctx(), input, api.Query{Namespace: key.Namespace}); {
+		case cluster.CodeOf(err) == cluster.CodeNotFound:
+			c.Out.Line("Job %q does not exist in namespace %q, so only logs can remain", cli.TruncateInput(input), key.Namespace)
+			removed = append(removed, key)
+		case err != nil:
+			return nil, nil, err
+		default:
+			inputs = append(inputs, input)
+		}
+	}
+	return inputs, removed, nil
+}
+
+// purgeLogs deletes the logs of jobs that no longer exist. It fails if a node may still have some.
+func purgeLogs(c *cli.Context, client *api.Client, jobs []cluster.JobKey) error {
+	var errs []error
+	for _, job := range jobs {
+		remaining, err := client.PurgeLogs(c.Ctx(), job.ID, api.Query{Namespace: job.Namespace})
+		var causes []string
+		for _, gap := range remaining {
+			causes = append(causes, gap.Message)
+		}
+		switch {
+		case cluster.ReasonOf(err) == cluster.ErrorUnknownRoute:
+			errs = append(errs, fmt.Errorf("purge logs of job %q: the leader runs an older version: upgrade it, and run this command again", job.ID))
+		case err != nil:
+			errs = append(errs, err)
+		case len(causes) > 0:
+			errs = append(errs, fmt.Errorf("purge logs of job %q: %s, so logs may remain there until they expire: run this command again later", job.ID, strings.Join(causes, "; ")))
+		default:
+			c.Out.Line("Deleted the logs of job %q on all nodes", cli.TruncateInput(job.ID))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // confirmStop requires confirmation if the job was selected by an ID prefix. The prefix may match
@@ -105,10 +160,10 @@ func stopQuery(c *cli.Context) (api.Query, error) {
 	return q, nil
 }
 
-// jobsFromArgs returns the jobs in the arguments.
-func jobsFromArgs(c *cli.Context, client *api.Client) ([]*cluster.Job, error) {
+// findJobs returns the job for each ID or prefix.
+func findJobs(c *cli.Context, client *api.Client, inputs []string) ([]*cluster.Job, error) {
 	var jobs []*cluster.Job
-	for _, input := range c.Args().Slice() {
+	for _, input := range inputs {
 		key, err := resolve.Job(c, client, input)
 		if err != nil {
 			return nil, err
@@ -158,7 +213,7 @@ func jobStart(app *cli.App) *cli.Command {
 
 // startJobs registers stopped jobs again. If any is not stopped, none is started.
 func startJobs(c *cli.Context, client *api.Client) error {
-	jobs, err := jobsFromArgs(c, client)
+	jobs, err := findJobs(c, client, c.Args().Slice())
 	if err != nil {
 		return err
 	}

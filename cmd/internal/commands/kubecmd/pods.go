@@ -25,7 +25,7 @@ func containerFlag() cli.Flag {
 func kubeLogs(app *cli.App) *cli.Command {
 	return newCommand(app, cli.Spec{
 		Name: "logs", Short: "print the output of a pod, or of all pods of a workload", Args: "[POD | KIND/NAME]", MaxArgs: 1,
-		Long:    "The log of a container includes its earlier runs. With several pods or containers, each line starts\nwith their names.\n" + tasklog.TimeHelp,
+		Long:    "The log of a container includes its earlier runs. With several pods or containers, each line starts\nwith their names.\n" + tasklog.SearchHelp,
 		Example: "cluster kube logs -f deploy/web\ncluster kube logs db-0 -c init --tail 20\ncluster kube logs -l app=web --since 10m",
 		Flags: append([]cli.Flag{containerFlag(), selectorFlag(),
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "follow the logs"},
@@ -131,7 +131,7 @@ func printLogs(c *cli.Context) error {
 }
 
 // logStreamers returns one for each container of the workload's selected pods. For a CronJob, those are the
-// pods of its last launch.
+// pods of its last launch, or in a search of all launches.
 func (s *session) logStreamers(w *kubedeploy.Workload, hasOthers bool) (streamers []*tasklog.JobStreamer, _ error) {
 	last := w.Pods[len(w.Pods)-1]
 	selected, err := s.container(last.Group)
@@ -141,6 +141,10 @@ func (s *session) logStreamers(w *kubedeploy.Workload, hasOthers bool) (streamer
 	all := s.Bool("all-containers")
 	prefixed := s.Bool("prefix") || hasOthers || all && len(last.Group.Tasks) > 1 || len(w.Pods) > 1 && w.Kind != kube.CronJob
 	onePod := strings.TrimPrefix(s.Args().First(), "pod/") == last.Name
+	parent := ""
+	if w.Kind == kube.CronJob && !onePod {
+		parent = w.Job.ID
+	}
 	for i := range last.Group.Tasks {
 		task := last.Group.Tasks[i].Name
 		if task != selected && !all {
@@ -148,7 +152,7 @@ func (s *session) logStreamers(w *kubedeploy.Workload, hasOthers bool) (streamer
 		}
 		podName := func(a api.AllocListStub) string { return kube.PodName(w.Ref, rollout.Number(a)-1, a.ID) }
 		streamers = append(streamers, &tasklog.JobStreamer{Client: s.deployer.Client, Key: cluster.JobKey{Namespace: w.Job.Namespace, ID: last.Alloc.JobID},
-			Task: task, Tail: s.Int("tail"), Out: s.Out, Notes: s.App.Stderr,
+			Parent: parent, Task: task, Tail: s.Int("tail"), Out: s.Out, Notes: s.App.Stderr,
 			Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stdout}},
 			Selects: func(a api.AllocListStub) bool { return !onePod || podName(a) == last.Name },
 			Prefix: func(a api.AllocListStub) string {

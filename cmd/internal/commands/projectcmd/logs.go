@@ -3,6 +3,7 @@
 package projectcmd
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
@@ -17,7 +19,7 @@ import (
 func logsCommand(app *cli.App) *cli.Command {
 	return newCommand(app, cli.Spec{
 		Name: "logs", Short: "print the merged output of a project's services", Args: "NAME [SERVICE…]", MinArgs: 1, MaxArgs: -1,
-		Long:    "Lines are printed in time order.\n" + tasklog.TimeHelp,
+		Long:    "Lines are printed in time order.\n" + tasklog.SearchHelp,
 		Example: "cluster project logs -f shop\ncluster project logs -since 10m shop web db",
 		Flags: append([]cli.Flag{
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "follow the logs"},
@@ -37,28 +39,40 @@ func printLogs(s *session) error {
 	}
 	tail, names := -1, s.Args().Tail()
 	cli.ApplyFlag(s.Context, "tail", &tail, int(s.Uint("tail")))
+	width := 0
+	for _, v := range p.Services {
+		width = max(width, len(v.Name)+len("-1"))
+	}
+	streamer := func(name, job string, color int) *tasklog.JobStreamer {
+		prefix := func(a api.AllocListStub) string {
+			label := termfmt.Pad(fmt.Sprintf("%s-%d", termfmt.OneLine(name), rollout.Number(a)), width)
+			return s.Out.Paint(tasklog.LabelColors[color%len(tasklog.LabelColors)], label) + " | "
+		}
+		return &tasklog.JobStreamer{Client: s.client, Key: cluster.JobKey{Namespace: s.namespace, ID: job}, Tail: tail, Prefix: prefix,
+			Out: s.Out, Notes: s.App.Stderr, Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stderr}}}
+	}
 	for _, name := range names {
 		if !slices.ContainsFunc(p.Services, func(v api.ProjectService) bool { return v.Name == name }) {
 			return cluster.Errorf(cluster.CodeNotFound, "project %q has no service %q: see `%s`", s.name, cli.TruncateInput(name), s.command("status"))
 		}
 	}
 	var jobs tasklog.JobSet
-	width := 0
-	for _, v := range p.Services {
-		width = max(width, len(v.Name)+len("-1"))
-	}
 	for i, v := range p.Services {
-		prefix := func(a api.AllocListStub) string {
-			label := termfmt.Pad(fmt.Sprintf("%s-%d", termfmt.OneLine(v.Name), rollout.Number(a)), width)
-			return s.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], label) + " | "
-		}
-		if v.Drift != api.DriftRemoved && (len(names) == 0 || slices.Contains(names, v.Name)) {
-			jobs.Jobs = append(jobs.Jobs, &tasklog.JobStreamer{Client: s.client, Key: cluster.JobKey{Namespace: s.namespace, ID: v.JobID}, Tail: tail, Prefix: prefix,
-				Out: s.Out, Notes: s.App.Stderr, Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stderr}}})
+		if (v.Drift != api.DriftRemoved || times.Searches()) && (len(names) == 0 || slices.Contains(names, v.Name)) {
+			jobs.Jobs = append(jobs.Jobs, streamer(v.Name, v.JobID, i))
 		}
 	}
 	if len(jobs.Jobs) == 0 {
 		return fmt.Errorf("project %q has no jobs: see `%s`", s.name, s.command("status"))
+	}
+	if len(names) == 0 && times.Searches() {
+		jobs.Project = s.name
+		if job, _, err := s.client.Job(s.Ctx(), p.Services[0].JobID, s.query()); err == nil { // manifests have another name
+			jobs.Project = cmp.Or(job.Meta[project.MetaProject], s.name)
+		}
+		jobs.Former = func(job string) *tasklog.JobStreamer {
+			return streamer(project.ServiceName(s.name, job), job, len(p.Services))
+		}
 	}
 	if times == nil {
 		times = tasklog.AllTimes()

@@ -80,7 +80,7 @@ func Diagnose(c *cli.Context, ctx context.Context, client *api.Client, key clust
 func markLogUnavailable(cause *cluster.Cause) {
 	cause.Logged = false
 	cause.Remedies = slices.DeleteFunc(slices.Clone(cause.Remedies), func(r cluster.Remedy) bool { return strings.HasPrefix(r.Command, "cluster alloc logs ") })
-	cause.Details = append(slices.Clip(cause.Details), "its logs were garbage collected: nodes keep a limited number of stopped allocations (`gc_max_allocs`)")
+	cause.Details = append(slices.Clip(cause.Details), "its node has no logs of it: it wrote nothing, or they were deleted (`log_retention`)")
 }
 
 // pointRemediesToStdout makes the suggested log commands read stdout, for a task that wrote nothing

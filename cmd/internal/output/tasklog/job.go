@@ -10,6 +10,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,7 @@ type Stream struct {
 type JobStreamer struct {
 	Client      *api.Client
 	Key         cluster.JobKey
+	Parent      string // of the launch Key, if a search includes the other launches; otherwise ""
 	Group, Task string // "" means all
 	Tail        int    // initial lines per log; negative means all
 	Streams     []Stream
@@ -42,9 +44,10 @@ type JobStreamer struct {
 	Prefix      func(api.AllocListStub) string // of each line; nil selects the allocation's name
 	Selects     func(api.AllocListStub) bool   // nil selects all allocations
 
-	merger *logmerge.Merger    // set when following; if nil, logs are printed one after another
-	times  *Range              // nil without -since, -until and -timestamps
-	seen   map[cluster.ID]bool // the allocations that are already being followed
+	merger   *logmerge.Merger    // set when following; if nil, logs are printed one after another
+	times    *Range              // nil without -since, -until, -grep and -timestamps
+	searched *backlogSearch      // may be nil
+	seen     map[cluster.ID]bool // the allocations that are already being followed
 }
 
 // matches reports whether the allocation has started, and has the selected group and task.
@@ -101,6 +104,20 @@ func (s *JobStreamer) errNoLogs() error {
 	return cluster.Errorf(cluster.CodeNotFound, "read logs of job %q: no allocation%s has logs yet: see `cluster job status %s`", s.Key.ID, s.describeFilter(), s.Key.ID)
 }
 
+// CheckFilter returns an error if the job exists, and has no task that Group and Task select.
+func (s *JobStreamer) CheckFilter(ctx context.Context) error {
+	if s.Group == "" && s.Task == "" {
+		return nil
+	}
+	job, _, err := s.Client.Job(ctx, s.Key.ID, api.Query{Namespace: s.Key.Namespace})
+	if err != nil || slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool {
+		return (s.Group == "" || g.Name == s.Group) && (s.Task == "" || g.Task(s.Task) != nil)
+	}) {
+		return nil
+	}
+	return s.errNoLogs()
+}
+
 func (s *JobStreamer) describeFilter() string {
 	switch {
 	case s.Task != "":
@@ -122,8 +139,17 @@ type JobSet struct {
 	// Running returns the jobs that run now, and may be nil. It is polled while any job is followed, so
 	// that those that are added or started again are followed too.
 	Running func(context.Context) []*JobStreamer
+	// Project is the value of the jobs' meta key cluster.MetaComposeProject, if a search includes the
+	// jobs that the project had. Former then returns a streamer for such a job, and one with only the
+	// common settings for "".
+	Project string
+	Former  func(job string) *JobStreamer
+	// NoLogs, if not nil, is the result if nothing is found. It says that the selection does not exist now.
+	NoLogs error
 
-	times *Range // of the jobs that are added
+	// These are for the jobs that are added.
+	times    *Range
+	searched *backlogSearch
 }
 
 // Follow is the function Follow for a set that can change.
@@ -167,7 +193,7 @@ func (s JobSet) run(ctx context.Context, follow func(context.Context, *JobStream
 			return
 		}
 		l = cmp.Or(known[k], l) // it knows which allocations have been printed
-		known[k], followed[k], l.times = l, true, s.times
+		known[k], followed[k], l.times, l.searched = l, true, s.times, s.searched
 		readers.Go(func() error {
 			defer func() { ended <- k }()
 			return follow(readCtx, l)
@@ -248,11 +274,12 @@ func (s *JobStreamer) tasks(a *cluster.Allocation) []string {
 }
 
 // label returns the prefix of a task's lines. number selects its color.
-func (s *JobStreamer) label(stub api.AllocListStub, a *cluster.Allocation, task string, number int) string {
+func (s *JobStreamer) label(stub api.AllocListStub, task string, taskCount, number int) string {
 	if s.Prefix != nil {
 		return s.Prefix(stub)
 	}
-	label := logmerge.Label(s.Key.ID, stub.Name, task, len(display.TaskNames(a)))
+	label := logmerge.Label(s.Key.ID, stub.Name, task, taskCount)
+	label = strings.TrimPrefix(label, s.Key.ID+"/") // of a launch
 	return s.Out.Paint(LabelColors[number%len(LabelColors)], label) + " | "
 }
 
@@ -275,7 +302,7 @@ func (s *JobStreamer) read(ctx context.Context, stub api.AllocListStub, number i
 	errs := make([]error, len(tasks)*len(s.Streams))
 	for i, task := range tasks {
 		for k, stream := range s.Streams {
-			to := newPrefixWriter(s.label(stub, a, task, number))
+			to := newPrefixWriter(s.label(stub, task, len(display.TaskNames(a)), number))
 			reader := &Reader{Client: s.Client, Alloc: a, Task: task, Stream: stream.Name, To: to, Notes: s.Notes, Tail: s.Tail, Bytes: -1}
 			to.emit = func(lines []byte) error {
 				_, err := stream.To.Write(lines)
@@ -328,11 +355,11 @@ func (w *prefixWriter) emitLines(lines []byte, _ int64) error {
 // maxStoppedLogs limits the stopped allocations that a time range adds. All are read at once.
 const maxStoppedLogs = 50
 
-// selectAllocsInRange adds to selectAllocs the newest stopped allocations that existed between -since
-// and -until, if one of them is set.
+// selectAllocsInRange adds to selectAllocs the newest stopped allocations that a search
+// would cover.
 func (s *JobStreamer) selectAllocsInRange(list []api.AllocListStub) (found []api.AllocListStub, omitted int) {
 	found = s.selectAllocs(list)
-	if s.times.since == 0 && s.times.until == noUntil {
+	if !s.times.Searches() {
 		return found, 0
 	}
 	slack := int64(time.Minute) // between the clocks of servers and clients
@@ -351,11 +378,16 @@ func (s *JobStreamer) timedLogs(ctx context.Context, stub api.AllocListStub, num
 	if err != nil {
 		return nil, err
 	}
+	if s.searched != nil {
+		number = int(a.Index) // the color of its searched lines
+	}
 	for _, task := range s.tasks(a) {
 		warned := new(atomic.Bool)
 		for _, stream := range s.Streams {
 			reader := &Reader{Client: s.Client, Alloc: a, Task: task, Stream: stream.Name, To: stream.To, Notes: s.Notes, Tail: s.Tail, Bytes: -1}
-			logs = append(logs, newTimedLog(*s.times, reader, s.label(stub, a, task, number), warned))
+			t := newTimedLog(*s.times, reader, s.label(stub, task, len(display.TaskNames(a)), number), warned)
+			s.searched.skipSearched(t)
+			logs = append(logs, t)
 		}
 	}
 	return logs, nil

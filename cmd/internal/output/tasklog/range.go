@@ -1,4 +1,4 @@
-// This file parses the flags -since, -until and -timestamps of the logs commands.
+// This file parses the flags -since, -until, -grep and -timestamps of the logs commands.
 
 package tasklog
 
@@ -18,21 +18,42 @@ import (
 const TimeHelp = "TIME is a duration before now (10m, 2h, 3d), an RFC 3339 time (2026-03-01T12:00:00Z), a local\n" +
 	"date and time (2026-03-01T12:00, 2026-03-01) or a Unix timestamp."
 
-// TimeFlags returns the time flags. -t is an alias only in Compose, because it is the template
+// SearchHelp describes the flags that search.
+const SearchHelp = "-since, -until and -grep search all the logs that the nodes have kept, including those of replaced\n" +
+	"and garbage-collected allocations. A warning names what is missing.\n" + TimeHelp
+
+// TimeFlags returns the time flags and -grep. -t is an alias only in Compose, because it is the template
 // flag of the other commands.
 func TimeFlags(timestampsAliases ...string) []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "since", Usage: "show only lines written at or after `TIME`"},
 		&cli.StringFlag{Name: "until", Usage: "show only lines written before `TIME`"},
+		&cli.StringFlag{Name: "grep", Usage: "show only lines that match the regular expression `REGEXP`; (?i) at its start ignores case"},
 		&cli.BoolFlag{Name: "timestamps", Aliases: timestampsAliases, Usage: "prefix each line with its time, in UTC"},
 	}
 }
 
-// Range is the value of the time flags. Times are Unix nanoseconds.
+// Range is the value of the time flags and -grep. Times are Unix nanoseconds.
 type Range struct {
 	since      int64 // 0 if unset
 	until      int64 // noUntil if unset
 	timestamps bool
+	grep       *regexp.Regexp // nil if unset
+	searches   bool
+}
+
+// Searches reports whether -since, -until or -grep is set. r may be nil.
+func (r *Range) Searches() bool { return r != nil && r.searches }
+
+// prefix returns what precedes a line that was written at the time, which is 0 if unknown.
+func (r *Range) prefix(label string, at int64) string {
+	switch {
+	case !r.timestamps:
+		return label
+	case at == 0:
+		return label + "- "
+	}
+	return label + time.Unix(0, at).UTC().Format(timestampLayout) + " "
 }
 
 const noUntil = math.MaxInt64
@@ -44,12 +65,19 @@ func AllTimes() *Range { return &Range{until: noUntil} }
 // the range has no end.
 func (r *Range) Bounds() (since, until int64) { return r.since, r.until }
 
-// RangeFromFlags returns nil if none of the time flags is set.
+// RangeFromFlags returns nil if none of TimeFlags is set.
 func RangeFromFlags(c *cli.Context) (*Range, error) {
-	if c.String("since") == "" && c.String("until") == "" && !c.Bool("timestamps") {
+	searches := c.String("since")+c.String("until")+c.String("grep") != ""
+	if !searches && !c.Bool("timestamps") {
 		return nil, nil
 	}
-	r, now := &Range{until: noUntil, timestamps: c.Bool("timestamps")}, c.App.Now()
+	r, now := &Range{until: noUntil, timestamps: c.Bool("timestamps"), searches: searches}, c.App.Now()
+	if text := c.String("grep"); text != "" {
+		var err error
+		if r.grep, err = regexp.Compile(text); err != nil {
+			return nil, fmt.Errorf("read flag -grep: %w; put a backslash before a special character to search for it", err)
+		}
+	}
 	for _, flag := range []struct {
 		name string
 		into *int64

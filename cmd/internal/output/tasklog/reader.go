@@ -59,13 +59,14 @@ func (r *Reader) open(ctx context.Context, o api.LogOptions) (*api.Frames, error
 // done.
 func (r *Reader) Run(ctx context.Context, follow bool) error {
 	start := api.LogOptions{Follow: follow}
+	isFinal := r.Alloc.ClientStatus.Terminal() // so the log may be archived, where it cannot be resumed
 	switch {
 	case r.Tail >= 0:
 		err := r.copyTail(ctx)
 		for again := 0; again < 3 && err != nil && cli.IsTransient(err); again++ {
 			err = r.copyTail(ctx) // the failed attempt printed nothing
 		}
-		if err != nil || !follow {
+		if err != nil || !follow || isFinal {
 			return err
 		}
 		return r.follow(ctx)
@@ -73,7 +74,7 @@ func (r *Reader) Run(ctx context.Context, follow bool) error {
 		start.Origin, start.Offset = "end", r.Bytes
 	}
 	err := r.copy(ctx, start)
-	if !follow || ctx.Err() != nil || err != nil && r.file == "" && !cli.IsTransient(err) {
+	if !follow || ctx.Err() != nil || err == nil && isFinal || err != nil && r.file == "" && !cli.IsTransient(err) {
 		return err
 	}
 	return r.follow(ctx)
