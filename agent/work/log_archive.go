@@ -117,13 +117,13 @@ func (n *Node) archiveLogs(r *allocRunner) {
 	}
 	logs, err := n.snapshotLogs(r, logsearch.Query{})
 	defer logs.close()
-	if err = cmp.Or(err, n.logArchive.Add(logs.Alloc, time.Now())); err != nil {
+	if err = cmp.Or(err, n.logArchive.Add(logs.Alloc, n.config.Clock.Now())); err != nil {
 		n.log.Warn("cannot archive the logs of an allocation; some may be lost", "alloc", r.id.String(), "err", err)
 	}
 }
 
 func (n *Node) trimLogArchive() {
-	if err := n.logArchive.Trim(time.Now()); err != nil {
+	if err := n.logArchive.Trim(n.config.Clock.Now()); err != nil {
 		n.log.Warn("cannot delete old logs from the archive", "err", err)
 	}
 }
