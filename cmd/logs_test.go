@@ -72,7 +72,11 @@ func TestTimedLogsFollowAfterBacklog(t *testing.T) {
 			status := s.App(clitest.Tee{A: out, B: seen}, clitest.Tee{A: out, B: seen}).Run(ctx, strings.Fields(command+" -f -since 1h"))
 			stop()
 			got := strings.ReplaceAll(out.Text.String(), "web[0] | ", "")
-			if want := "-9m first\n-7m second\n-5m third\n-4m unfinished\n-1m end\n"; status != exitcode.OK || got != want {
+			want := "-9m first\n-7m second\n-5m third\n-4m unfinished\n-1m end\n"
+			if strings.HasPrefix(command, "job ") { // the fake cannot search
+				want = "Warning: the server runs an older version, so the logs of garbage-collected allocations are left out\n" + want
+			}
+			if status != exitcode.OK || got != want {
 				t.Errorf("%s, may list %t: status %d, printed\n%s\nwant status 0 and\n%s", command, mayList, status, got, want)
 			}
 		}

@@ -11,7 +11,6 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -424,13 +423,20 @@ func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID)
 // noPathError names a node that cannot be reached once, and by name if the node is known. Nomad's
 // clients recognize its first words.
 func noPathError(node *cluster.Node, id cluster.ID, err error) error {
-	name, cause := id.String(), err.Error()
-	if i := strings.LastIndex(cause, name+": "); i >= 0 { // each layer has added the ID
-		cause = cause[i+len(name+": "):]
-	}
-	cause = strings.TrimSuffix(cause, " ("+link.ErrUnsent.Error()+")")
+	name := id.String()
 	if node != nil {
 		name = node.Name
 	}
-	return cluster.Errorf(cluster.CodeUnavailable, "No path to node %s: %s; see `cluster node status %s`", name, cause, id.Short())
+	return cluster.Errorf(cluster.CodeUnavailable, "No path to node %s: %v; see `cluster node status %s`", name, rootCause(err), id.Short())
+}
+
+// rootCause returns the innermost error, without what each layer has added. Of several, it takes the first.
+func rootCause(err error) error {
+	if several, ok := err.(interface{ Unwrap() []error }); ok && len(several.Unwrap()) > 0 {
+		return rootCause(several.Unwrap()[0])
+	}
+	if inner := errors.Unwrap(err); inner != nil {
+		return rootCause(inner)
+	}
+	return err
 }

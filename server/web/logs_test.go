@@ -194,7 +194,8 @@ func TestUnreachableNodeIsNamedOnce(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	w.forward = func(http.ResponseWriter, *http.Request) error {
-		return fmt.Errorf("request to node %s: reach node %[1]s: connection refused (%w)", nodeID, link.ErrUnsent)
+		dial := cluster.Errorf(cluster.CodeUnavailable, "reach node %s: %w", nodeID, errors.New("connection refused"))
+		return fmt.Errorf("request to node %s: %w (%w)", nodeID, dial, link.ErrUnsent)
 	}
 	const want = "No path to node one: connection refused; see `cluster node status aa010203`"
 	if got := w.do("GET", api.FSLogs.URL(alloc.ID.String()), ""); got.status != http.StatusNotFound || got.body != want {
