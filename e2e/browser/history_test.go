@@ -44,6 +44,8 @@ func TestProjectHistoryLeadsToTheLogsOfACrash(t *testing.T) {
 	p.until("the crash's mark", `document.querySelector(".chart a.incident[href*='task=']")`)
 	p.checkAtBothWidths(small, "project-history")
 	p.click(`//ul[contains(@class, "incidents")]//a[contains(@href, "task=")]`)
+	p.see("hello 41 listens on")
+	p.screenshot("crash-logs")
 
 	p.visit("/ui/jobs/night-web@default?range=7d")
 	p.see("Requests per minute")

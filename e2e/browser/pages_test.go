@@ -154,6 +154,7 @@ func TestPages(t *testing.T) {
 		{"jobs", "/ui/jobs", "photos"},
 		{"jobs-none", "/ui/jobs?find=nothing", "No jobs match"},
 		{"job", "/ui/jobs/photos@default", "hello 4 listens on"},
+		{"log-page", "/ui/logs?job=photos&grep=listens", "hello 4 listens on"},
 		{"job-failed", "/ui/jobs/mail@default", "Diagnosis"},
 		{"job-waits", "/ui/jobs/render@default", "Diagnosis"},
 		{"job-periodic", "/ui/jobs/backup@default", "Next launches"},

@@ -48,6 +48,7 @@ var templateFuncs = template.FuncMap{
 	"serviceURL":     serviceURL,
 	"allocURL":       api.AllocationPage,
 	"nodeURL":        api.NodePage,
+	"logsURL":        logPageURL,
 	"signIn":         signInLink,
 	"isWebURL": func(address string) bool {
 		u, err := url.Parse(address)

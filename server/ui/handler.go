@@ -50,6 +50,7 @@ func New(c Config) http.Handler {
 	h.projectRoutes()
 	h.jobRoutes()
 	h.allocRoutes()
+	h.logRoutes()
 	h.serviceRoutes()
 	h.volumeRoutes()
 	h.variableRoutes()

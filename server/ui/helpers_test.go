@@ -52,6 +52,8 @@ func (test *testUI) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 		rw.Header().Set(cluster.HeaderError, string(cluster.CodeOf(response)))
 		rw.WriteHeader(cluster.CodeOf(response).Status())
 		io.WriteString(rw, response.Error())
+	case http.HandlerFunc:
+		response(rw, hr)
 	case string:
 		io.WriteString(rw, response)
 	case func(string) any:

@@ -40,7 +40,6 @@ type jobPage struct {
 	URLs       []publicURL
 	Images     []taskImage
 	History    *historySection // nil for a launch, which counts for its parent
-	HasLogs    bool            // an allocation has started
 	May        jobPermissions
 }
 
@@ -283,7 +282,6 @@ func showJob(v *pageRequest) error {
 	}
 	p.Project, p.Services = syncjob.ProjectOf(p.Job), endpointsOf(p.Job, registered)
 	p.URLs, p.Images = v.publicURLs(ctx, p.Job), imagesOf(p.Job)
-	p.HasLogs = slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return len(a.TaskStates) > 0 })
 	if p.Job.ParentID == "" {
 		p.History = v.embeddedHistory(ctx, v.jobSubject(key))
 	}
@@ -577,7 +575,6 @@ func (h *handler) jobRoutes() {
 	h.pages.Handle("POST /ui/jobs/{job}/{action}", h.pageHandler(changeJob))
 	h.pages.Handle("POST /ui/jobs/{job}/restart", h.pageHandler(restartJob))
 	h.pages.Handle("POST /ui/jobs/{job}/launch", h.pageHandler(launchJob))
-	h.pages.Handle("GET /ui/jobs/{job}/log", h.sharedPageHandler(showJobLog))
 	h.pages.Handle("GET /ui/jobs/{job}/{tab}", http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) { // Nomad's UI paths
 		key := parseJobKey(hr.PathValue("job"))
 		http.Redirect(w, hr, jobURL(key.Namespace, key.ID), http.StatusSeeOther)

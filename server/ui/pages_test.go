@@ -1,8 +1,6 @@
 package ui
 
 import (
-	"encoding/json"
-	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -206,36 +204,4 @@ func FuzzPlainRules(f *testing.F) {
 			}
 		}
 	})
-}
-
-func TestJobLogIsMergedByTime(t *testing.T) {
-	w := newTestUI(t)
-	var allocs []api.AllocListStub
-	for i, frames := range [][]cluster.FileFrame{
-		{{Data: []byte("one\nthr"), Written: 1e9}, {Data: []byte("ee\n"), Written: 5e9}, {Data: []byte("<b>last"), Written: 6e9}},
-		{{Data: []byte("old\n")}, {Data: []byte("two\n"), Written: 2e9}},
-		nil,
-	} {
-		a := api.AllocListStub{AllocFields: api.AllocFields{ID: cluster.ID{byte(i + 1)}, Name: fmt.Sprintf("x.web[%d]", i), NodeName: "attic",
-			ClientStatus: cluster.ClientRunning, TaskStates: map[string]cluster.TaskStateView{"server": {}}}}
-		var body strings.Builder
-		for _, frame := range frames {
-			json.NewEncoder(&body).Encode(frame)
-		}
-		allocs, w.responses["GET "+api.FSLogs.URL(a.ID.String())] = append(allocs, a), body.String()
-	}
-	third := "GET " + api.FSLogs.URL(allocs[2].ID.String())
-	w.responses["GET /v1/job/x/allocations"], w.responses[third] = allocs, cluster.Errorf(cluster.CodeUnavailable, "down")
-	got := w.get("/ui/jobs/x@default/log")
-	rest := got.Body.String()
-	for _, want := range []string{"- web[1] | old\n", "01.000Z web[0] | one\n", "01.000Z web[0] | three\n", "02.000Z web[1] | two\n", "06.000Z web[0] | <b>last\n", "node attic are missing", "no timestamps"} {
-		var found bool
-		if _, rest, found = strings.Cut(rest, want); !found || !strings.HasPrefix(got.Header().Get("Content-Type"), "text/plain") {
-			t.Fatalf("%q is missing or too early in\n%s", want, got.Body)
-		}
-	}
-	w.responses[third] = errDenied
-	if got := w.get("/ui/jobs/x@default/log"); got.Code != http.StatusForbidden {
-		t.Errorf("without permission: %d, want 403", got.Code)
-	}
 }

@@ -1,4 +1,4 @@
-// This file implements the project list, the project page and its logs.
+// This file implements the project list and the project page.
 
 package ui
 
@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
@@ -17,8 +16,6 @@ import (
 const (
 	projectsPerPage = 100
 	maxRevisions    = 20
-	// maxProjectLogAllocs is divided among a project's services, each of which gets at least one.
-	maxProjectLogAllocs = 20
 )
 
 var projectsLink = pageLink{"Projects", "/ui/projects"}
@@ -30,7 +27,6 @@ func (h *handler) projectRoutes() {
 	h.handleForm("/ui/projects/add", addProject)
 	h.pages.Handle("GET /ui/projects/{project}", h.sharedPageHandler(showProject))
 	h.pages.Handle("POST /ui/projects/{project}/{action}", h.pageHandler(changeProject))
-	h.pages.Handle("GET /ui/projects/{project}/log", h.sharedPageHandler(showProjectLog))
 	h.pages.Handle("GET /ui/projects/{project}/curves", h.pageHandler(showProjectHistory))
 	h.pages.Handle("GET /ui/projects/{project}/edit", h.pageHandler(showStoredSource))
 	h.pages.Handle("GET /ui/projects/{project}/rollback", h.pageHandler(showRollback))
@@ -213,35 +209,4 @@ func (pr *pageRequest) repositoryFields(key projectKey, deployKey string, hasWeb
 			Hint: "For push events of GitHub, GitLab, Bitbucket or Gitea. The Git host must be able to reach this address."})
 	}
 	return all
-}
-
-// showProjectLog sends the last lines of the logs of a project's services as text, in time order.
-func showProjectLog(v *pageRequest) error {
-	ctx, cancel := v.withTimeout()
-	defer cancel()
-	key := v.project()
-	q := api.Query{Stale: true, Namespace: key.Namespace}
-	project, _, err := v.Project(ctx, key.Name, q)
-	if err != nil {
-		return err
-	}
-	var streams []*mergedStream
-	var omitted int
-	allocs, errs := make([][]api.AllocListStub, len(project.Services)), make([]error, len(project.Services))
-	var wg sync.WaitGroup
-	for i, s := range project.Services {
-		wg.Go(func() { allocs[i], _, errs[i] = v.JobAllocations(ctx, s.JobID, false, q) })
-	}
-	wg.Wait()
-	for i, s := range project.Services {
-		if errs[i] != nil && cluster.CodeOf(errs[i]) != cluster.CodeNotFound {
-			return errs[i]
-		}
-		found, more := allocsToMerge(allocs[i], max(1, maxProjectLogAllocs/len(project.Services)))
-		for j, a := range found { // the services' groups can have the same name
-			found[j].Name = s.Name + a.Name[max(0, strings.LastIndexByte(a.Name, '[')):]
-		}
-		streams, omitted = append(streams, streamsOf(s.JobID, found)...), omitted+more
-	}
-	return v.sendMergedLog(ctx, streams, omitted)
 }

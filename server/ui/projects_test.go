@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"strings"
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
@@ -183,21 +182,6 @@ func TestOtherPagesLinkToProjects(t *testing.T) {
 	})
 	for _, path := range []string{"/ui/", "/ui/jobs", "/ui/jobs/web@prod", "/ui/search?q=SHO", "/ui/projects?find=sho"} {
 		w.expect(w.get(path), http.StatusOK, `href="`+shopPage+`"`, "!wiki")
-	}
-}
-
-func TestProjectLogMergesItsServices(t *testing.T) {
-	w, p := newProjectUI(t)
-	p.Services = append(p.Services, api.ProjectService{Name: "db", JobID: "shop-db"}, api.ProjectService{Name: "gone", JobID: "shop-gone"})
-	for i, s := range p.Services[:2] {
-		a := api.AllocListStub{}
-		a.ID, a.Name, a.TaskStates = cluster.ID{byte(i + 1)}, s.JobID+".main[0]", map[string]cluster.TaskStateView{"main": {}}
-		w.responses["GET /v1/job/"+s.JobID+"/allocations"] = []api.AllocListStub{a}
-		w.responses["GET /v1/client/fs/logs/"+a.ID.String()] = cluster.FileFrame{Data: []byte("hello\n"), Written: int64(2 - i)}
-	}
-	text := w.get(shopPage + "/log").Body.String()
-	if db, web := strings.Index(text, "db[0] | hello"), strings.Index(text, "web[0] | hello"); db < 0 || web < db {
-		t.Errorf("want the lines of db and then of web:\n%s", text)
 	}
 }
 

@@ -168,18 +168,20 @@ var ansiEscapes = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x
 // textAttributes matches the attributes whose values are only displayed or read aloud.
 var textAttributes = regexp.MustCompile(` (aria-label|title|placeholder)="[^"]*"`)
 
+// isControlChar reports whether a character controls the display of text, other than by white space.
+func isControlChar(r rune) bool {
+	return unicode.Is(unicode.Bidi_Control, r) || unicode.IsControl(r) && !strings.ContainsRune("\n\t\r", r)
+}
+
 // stripControlChars removes bidirectional overrides, control characters and terminal escapes from a
 // page's visible text. Editable text and URLs are unchanged, because the browser sends them back.
 func stripControlChars(page []byte) []byte {
-	isUnsafe := func(r rune) bool {
-		return unicode.Is(unicode.Bidi_Control, r) || unicode.IsControl(r) && !strings.ContainsRune("\n\t\r", r)
-	}
-	if !bytes.ContainsFunc(page, isUnsafe) {
+	if !bytes.ContainsFunc(page, isControlChar) {
 		return page
 	}
 	plain := func(text []byte) []byte {
 		return bytes.Map(func(r rune) rune {
-			if isUnsafe(r) {
+			if isControlChar(r) {
 				return -1
 			}
 			return r

@@ -14,7 +14,7 @@ var pageData = map[string]any{
 	"backup_files": &backupFilesPage{}, "file": &filePage{}, "files": &filesPage{}, "ingress": &ingressPage{}, "alloc": &allocPage{}, "job": &jobPage{}, "jobs": &jobListPage{}, "node": &nodePage{},
 	"redirect": new(string), "policy": &policyPage{}, "restart": &restartPage{}, "run": &runPage{}, "search": &searchPage{}, "service": &servicePage{}, "services": &serviceListPage{},
 	"signin": &signInPage{}, "terminal": &terminalPage{}, "variable": &variablePage{}, "variable_new": &newVariablePage{}, "variables": &variableListPage{},
-	"volume": &volumePage{}, "volumes": &volumeListPage{},
+	"volume": &volumePage{}, "volumes": &volumeListPage{}, "logs": &logsPage{},
 	"form": &formPage{}, "result": &resultPage{}, "channels": &channelListPage{}, "destinations": &destinationListPage{}, "classes": &classListPage{},
 	"projects": &projectListPage{}, "project": &projectPage{}, "project_run": &projectRunPage{}, "rollback": &rollbackPage{}, "editor": &editorPage{},
 }

@@ -185,7 +185,7 @@
   });
   listen();
 
-  // Logs follow new output, and can be paused and filtered.
+  // An allocation's log follows new output, and can be paused and filtered.
   const followed = new Map(); // the AbortController of each followed log element
   function followLogs() {
     for (const [box, reading] of followed) {
@@ -196,6 +196,11 @@
     for (const box of document.querySelectorAll(".log:not([data-followed])")) {
       box.dataset.followed = "";
       follow(box);
+    }
+    for (const placeholder of document.querySelectorAll("[data-logs]:not([data-followed])")) {
+      placeholder.dataset.followed = "";
+      placeholder.hidden = false;
+      embedLogView(placeholder);
     }
   }
   document.addEventListener("visibilitychange", () => {
@@ -208,14 +213,6 @@
   }
   // ansiEscapes matches terminal escape sequences.
   const ansiEscapes = /\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)|[()][0-9A-B]|[=>78DEHMc])/g;
-  // localStamp converts the time at the start of a line to local time, without the date if it is today.
-  function localStamp(line) {
-    return line.replace(/^\d{4}-\S+Z/, stamp => {
-      const local = at => new Date(at - 60000 * at.getTimezoneOffset()).toISOString().slice(0, -1).split("T");
-      const [day, time] = local(new Date(stamp));
-      return day === local(new Date())[0] ? time : day + " " + time;
-    });
-  }
   async function follow(box) {
     const view = box.querySelector("pre"), tools = box.querySelector(".tools");
     const search = tools.querySelector("input"), hold = tools.querySelector("button");
@@ -244,21 +241,6 @@
       soon();
     });
     view.scrollTop = view.scrollHeight;
-    if (box.dataset.poll) { // merged logs, which are replaced as a whole
-      const onScreen = () => (at => at.bottom > 0 && at.top < innerHeight)(box.getBoundingClientRect());
-      for (let loaded = false; box.isConnected; await visible(2000)) {
-        if (loaded && (held || !onScreen())) continue;
-        try {
-          const answer = await fetch(box.dataset.poll, { credentials: "same-origin" });
-          if (!answer.ok && loaded) continue;
-          const text = answer.ok ? await answer.text() : "Cannot read the logs. Retrying.";
-          lines = (text || "No output yet.").replace(/\p{Bidi_Control}/gu, "").split("\n").map(line => localStamp(line).replace(ansiEscapes, ""));
-          loaded = answer.ok;
-          soon();
-        } catch { /* retry at the next interval */ }
-      }
-      return;
-    }
     if (!box.dataset.follow) {
       hold.hidden = true;
       return;
@@ -290,6 +272,174 @@
       } catch { /* disconnected or hidden: resume at the end of the log */ }
     }
   }
+
+  // The log view of a job or a project. Its rows are consecutive lines of one search, and data-at has the
+  // position before each, so any row can start or end a further request.
+  async function fetchLogView(url) {
+    const answer = await fetch(url, { credentials: "same-origin", signal: AbortSignal.timeout?.(refreshTimeout) });
+    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+    const view = page.querySelector(".log-view");
+    if (view && answer.ok) return view;
+    throw new Error(page.querySelector(".log-view [role=alert], main h1")?.textContent || answer.statusText);
+  }
+  // localTime formats a time as in RFC 3339, in local time and without a zone.
+  const localTime = at => new Date(at - 60000 * at.getTimezoneOffset()).toISOString().slice(0, -1);
+  // localRows returns a view's rows with local times, without the date if it is today.
+  function localRows(view) {
+    const rows = [...view.querySelector("ol").children], today = localTime(new Date()).slice(0, 11);
+    for (const { firstChild: at } of rows) {
+      at.textContent = localTime(new Date(at.textContent.replace(" ", "T") + "Z")).replace(today, "").replace("T", " ");
+    }
+    for (const zone of view.querySelectorAll("[data-utc]")) zone.remove();
+    return rows;
+  }
+  async function embedLogView(placeholder) {
+    for (let view = null; placeholder.isConnected; await visible(view ? 0 : 5000)) {
+      try {
+        view = await fetchLogView(placeholder.dataset.logs);
+        for (const link of view.querySelectorAll(".tools a")) link.remove();
+        placeholder.replaceWith(view);
+        runLogView(view);
+      } catch (error) {
+        placeholder.textContent = "Cannot read the logs. " + error.message;
+      }
+    }
+  }
+  async function runLogView(box) {
+    const maxRows = 3000, margin = 300; // lines are loaded within margin pixels of an end
+    const [output, list, older, newer, notes, status, hold] = [".viewport", "ol", ".older", ".newer", ".notes", "[role=status]", ".tools button"].map(one => box.querySelector(one));
+    const rowTime = row => BigInt(row.dataset.at.split(".")[0]);
+    const below = () => output.scrollHeight - output.scrollTop - output.clientHeight;
+    let follow = box.dataset.follow, loading = false, paused = false, failure = "";
+    const isFollowing = () => follow && !paused && below() < 40;
+    function showStatus() {
+      status.textContent = failure || (isFollowing() ? "Following" : "");
+      hold.hidden = !follow;
+      hold.textContent = isFollowing() ? "Pause" : "Follow";
+    }
+    function setLink(link, url) {
+      link.setAttribute("href", url);
+      link.hidden = !url;
+    }
+    const copyLink = (link, view) => setLink(link, view.querySelector("." + link.className).getAttribute("href"));
+    // keepInPlace calls change, and then scrolls a row back to where it was.
+    function keepInPlace(row, change) {
+      const top = row?.getBoundingClientRect().top;
+      change();
+      if (row?.isConnected) output.scrollTop += row.getBoundingClientRect().top - top;
+    }
+    function dropOldest() {
+      if (list.children.length <= maxRows) return;
+      while (list.children.length > maxRows) list.firstChild.remove();
+      setLink(older, box.dataset.base + "&before=" + list.firstChild.dataset.at);
+    }
+    function prepend(view, rows) {
+      keepInPlace(list.firstChild, () => {
+        list.prepend(...rows);
+        copyLink(older, view);
+      });
+      while (list.children.length > maxRows) {
+        setLink(newer, box.dataset.base + "&after=" + list.lastChild.dataset.at);
+        list.lastChild.remove();
+        follow = "";
+      }
+    }
+    function append(view, rows) {
+      keepInPlace(list.lastChild, () => {
+        list.append(...rows);
+        dropOldest();
+      });
+      copyLink(newer, view);
+      follow = view.dataset.follow;
+    }
+    // replaceEnd puts in the result of a poll, which repeats the newest rows. Equal ones stay, with their selection.
+    function replaceEnd(view, rows) {
+      if (!isFollowing()) return;
+      const old = [...list.children], from = BigInt(new URL(follow, location).searchParams.get("from"));
+      const isCut = !view.querySelector(".older").hidden;
+      let at = old.findIndex(row => isCut ? row.dataset.at === rows[0].dataset.at : rowTime(row) >= from);
+      if (at < 0 && isCut) copyLink(older, view); // more than a page is new, so the old rows no longer adjoin
+      if (at < 0) at = isCut ? 0 : old.length;
+      while (rows.length && old[at]?.dataset.at === rows[0].dataset.at && old[at].lastChild.textContent === rows[0].lastChild.textContent) {
+        rows.shift();
+        at++;
+      }
+      for (const row of old.slice(at)) row.remove();
+      append(view, rows);
+      output.scrollTop = output.scrollHeight;
+    }
+    // load fetches lines and passes them to add. The notes of polls replace each other, and the others stay.
+    async function load(url, add) {
+      if (loading) return;
+      loading = true;
+      try {
+        const view = await fetchLogView(url), atEnd = isFollowing() && add === replaceEnd;
+        const found = [...view.querySelector(".notes").children];
+        for (const note of [...notes.children]) {
+          if (add === replaceEnd && "polled" in note.dataset && !found.some(one => one.textContent === note.dataset.text)) note.remove();
+        }
+        for (const note of found) {
+          if ([...notes.children].some(one => one.dataset.text === note.textContent)) continue;
+          note.dataset.text = note.textContent;
+          if (add === replaceEnd) note.dataset.polled = "";
+          notes.append(note);
+        }
+        if (atEnd) output.scrollTop = output.scrollHeight;
+        add(view, localRows(view));
+        failure = "";
+      } catch (error) {
+        failure = "Cannot load lines. " + error.message;
+      }
+      loading = false;
+      showStatus();
+    }
+    function loadAdjacent() {
+      if (output.scrollTop < margin && !older.hidden) return load(older.href, prepend);
+      if (below() < margin && !newer.hidden) return load(newer.href, append);
+    }
+    for (const note of notes.children) note.dataset.text = note.textContent;
+    localRows(box);
+    box.classList.add("scripted");
+    const target = list.querySelector(".target");
+    if (target) output.scrollTop = target.offsetTop - output.clientHeight / 2;
+    else output.scrollTop = "end" in box.dataset ? output.scrollHeight : 0;
+    output.addEventListener("scroll", () => {
+      showStatus();
+      if (!failure) loadAdjacent();
+    });
+    for (const [link, add] of [[older, prepend], [newer, append]]) {
+      link.addEventListener("click", event => {
+        event.preventDefault();
+        load(link.href, add);
+      });
+    }
+    hold.addEventListener("click", () => {
+      paused = isFollowing();
+      if (!paused) output.scrollTop = output.scrollHeight;
+      showStatus();
+    });
+    for (showStatus(); box.isConnected;) {
+      await visible(2000);
+      const { top, bottom } = box.getBoundingClientRect();
+      if (bottom < 0 || top > innerHeight) continue;
+      if (isFollowing()) await load(follow, replaceEnd);
+      else await loadAdjacent();
+    }
+  }
+  // The search form has UTC without this script, and local time with it.
+  for (const form of document.querySelectorAll(".log-search")) {
+    const fields = form.querySelectorAll("[name=since], [name=until]");
+    for (const zone of form.querySelectorAll("[data-utc]")) zone.remove();
+    for (const field of fields) {
+      if (field.defaultValue) field.defaultValue = localTime(new Date(field.defaultValue.replace(" ", "T") + "Z")).slice(0, 19).replace("T", " ");
+    }
+    form.addEventListener("formdata", ({ formData }) => {
+      for (const { name, value } of fields) formData.set(name, new Date(value.replace(" ", "T")).toJSON() || value);
+      for (const [name, value] of [...formData]) if (!value) formData.delete(name);
+    });
+    for (const select of form.querySelectorAll("select")) select.addEventListener("change", () => form.requestSubmit());
+  }
+  for (const box of document.querySelectorAll(".log-view")) runLogView(box);
   followLogs();
 
   // Forms that only reveal more of a page update it in place.
@@ -457,7 +607,7 @@
   // seconds, or nothing for the default.
   let ticks = 0;
   setInterval(() => {
-    const polled = document.querySelector("[data-poll]:not(.log)");
+    const polled = document.querySelector("[data-poll]");
     if (polled && ++ticks % (polled.dataset.poll || 15) === 0 && !document.hidden) refresh();
   }, 1000);
 
