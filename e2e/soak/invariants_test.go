@@ -44,6 +44,8 @@ var invariants = []invariant{
 	{"a failed test restore passes when it is repeated", (*soak).repeatFailedTests},
 	{"no test restore is left", (*soak).checkNoTestIsLeft},
 	{"no problems are listed", (*soak).checkNoProblems},
+	{"incidents have ended", (*soak).checkIncidentsHaveEnded},
+	{"the log archives are within their limit", (*soak).checkLogArchives},
 }
 
 // historyRules are about what has happened, so waiting cannot help. Each returns its violations.

@@ -25,6 +25,7 @@ import (
 )
 
 const agentConfig = `ingress { domains = ["test"] }
+client { log_retention_size = "4MB" }
 plugin "docker" {
   config { engine = "built-in" }
 }

@@ -5,11 +5,14 @@
 //	report URL KEY   tells the test that this allocation has run the work KEY
 //	fail URL KEY     reports, and then fails
 //	write FILE TEXT  creates a file
+//	noise            prints 16 MB of random lines
 //	crash            fails
 package main
 
 import (
+	"bufio"
 	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -55,6 +58,12 @@ func run(command string, args []string) error {
 	case "fail":
 		report(args[0], args[1])
 		return errors.New("failed on purpose")
+	case "noise":
+		out := bufio.NewWriter(os.Stdout)
+		for range 200_000 {
+			fmt.Fprintln(out, rand.Text(), rand.Text(), rand.Text())
+		}
+		return out.Flush()
 	case "crash":
 		return errors.New("crashed on purpose")
 	case "write":
