@@ -17,6 +17,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // isNative reports whether a body uses the native syntax. In the JSON syntax the schema decides
@@ -235,7 +236,7 @@ func (p *parser) decodeStruct(at scopedBlock, structType reflect.Type, path clus
 }
 
 func inSourceOrder(attributes hcl.Attributes) []*hcl.Attribute {
-	return slices.SortedFunc(maps.Values(attributes), func(a, b *hcl.Attribute) int {
+	return lists.Sorted(maps.Values(attributes), func(a, b *hcl.Attribute) int {
 		return cmp.Or(cmp.Compare(a.Range.Start.Byte, b.Range.Start.Byte), cmp.Compare(a.Name, b.Name))
 	})
 }

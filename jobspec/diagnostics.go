@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -17,6 +16,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // maxDiagnostics limits the problems that are shown. A file of the wrong kind can have thousands.
@@ -79,7 +79,7 @@ func (p *parser) diagnostics(diags hcl.Diagnostics) Diagnostics {
 			all = append(all, one)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b Diagnostic) int {
+	lists.SortStable(all, func(a, b Diagnostic) int {
 		return cmp.Or(cmp.Compare(p.fileOrder(a), p.fileOrder(b)), cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Column, b.Column))
 	})
 	return all

@@ -16,6 +16,8 @@ import (
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // The HCL scanner splits the literal text of a template at every newline, $ and %, and the parser
@@ -50,7 +52,7 @@ func parseLinear[T any](text []byte, name string, start hcl.Pos, threshold int, 
 	if len(m.runs) == 0 {
 		return parse(text, name, start)
 	}
-	slices.SortFunc(m.runs, func(a, b literalRun) int { return cmp.Compare(a.start, b.start) })
+	lists.Sort(m.runs, func(a, b literalRun) int { return cmp.Compare(a.start, b.start) })
 	tree, diags := parse(m.masked, name, start)
 	m.restore(reflect.ValueOf(&tree).Elem())
 	m.restore(reflect.ValueOf(diags))

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // explainSyntaxErrors rewrites the native parser's diagnostics so that each mistake is reported
@@ -27,7 +28,7 @@ func explainSyntaxErrors(f File, diags hcl.Diagnostics) hcl.Diagnostics {
 	}
 	m := syntaxExplainer{text: f.Text, name: f.Name}
 	diags = slices.Clone(diags)
-	slices.SortStableFunc(diags, func(a, b *hcl.Diagnostic) int { return cmp.Compare(a.Subject.Start.Byte, b.Subject.Start.Byte) })
+	lists.SortStable(diags, func(a, b *hcl.Diagnostic) int { return cmp.Compare(a.Subject.Start.Byte, b.Subject.Start.Byte) })
 	var kept hcl.Diagnostics
 	seen := map[string]bool{}
 	if at := heredocTrailingSpace.FindSubmatchIndex(f.Text); at != nil && len(diags) > 0 && m.line(at[2]) == diags[0].Subject.Start.Line {

@@ -15,6 +15,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/convert"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/text/sops"
 )
 
@@ -81,7 +82,7 @@ func (p *parser) evalVariables(variableBlocks, groupBlocks hcl.Blocks) {
 }
 
 func inFileOrder(declared map[string]*variable) []*variable {
-	return slices.SortedFunc(maps.Values(declared), func(a, b *variable) int { return cmp.Compare(a.at.Start.Byte, b.at.Start.Byte) })
+	return lists.Sorted(maps.Values(declared), func(a, b *variable) int { return cmp.Compare(a.at.Start.Byte, b.at.Start.Byte) })
 }
 
 // functionScope returns a scope with the functions and no variables.

@@ -15,7 +15,6 @@ import (
 	"io"
 	"io/fs"
 	"path"
-	"slices"
 	"strings"
 	"time"
 
@@ -23,6 +22,7 @@ import (
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/text/lazy"
 )
 
@@ -360,7 +360,7 @@ func (a *Archive) List(ctx context.Context, keep func(Backup) bool) (backups []B
 			return nil, fmt.Errorf("list backups in %s: %w", a.location, err)
 		}
 	}
-	slices.SortFunc(backups, func(a, b Backup) int { return a.At.Compare(b.At) })
+	lists.Sort(backups, func(a, b Backup) int { return a.At.Compare(b.At) })
 	return backups, nil
 }
 

@@ -6,8 +6,9 @@ import (
 	"context"
 	"fmt"
 	"regexp"
-	"slices"
 	"time"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Snapshot identifies a snapshot of a cluster's state. Several clusters can share a destination.
@@ -38,6 +39,6 @@ func (a *Archive) Snapshots(ctx context.Context) (all []Snapshot, err error) {
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b Snapshot) int { return a.At.Compare(b.At) })
+	lists.Sort(all, func(a, b Snapshot) int { return a.At.Compare(b.At) })
 	return all, nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
@@ -464,9 +465,9 @@ func (m *Manager) publishLocked(v *planInput, files *fileCerts, certificates []r
 		}
 	}
 	m.challengeCerts = proofs
-	slices.SortFunc(challenges, func(a, b route.Challenge) int { return strings.Compare(a.Token, b.Token) })
-	slices.SortStableFunc(status, func(a, b cluster.CertificateStatus) int { return slices.Compare(a.Names, b.Names) })
-	slices.SortStableFunc(certificates, func(a, b route.Certificate) int { return slices.Compare(a.Names, b.Names) })
+	lists.Sort(challenges, func(a, b route.Challenge) int { return strings.Compare(a.Token, b.Token) })
+	lists.SortStable(status, func(a, b cluster.CertificateStatus) int { return slices.Compare(a.Names, b.Names) })
+	lists.SortStable(certificates, func(a, b route.Certificate) int { return slices.Compare(a.Names, b.Names) })
 	ordering, signed := v.pendingNames(nil), m.onDemandDomainsLocked()
 	validating := v.validatingNames(&m.Settings)
 	if slices.Equal(ordering, m.ordering) && slices.Equal(validating, m.validating) && slices.Equal(signed, m.onDemandDomains) && reflect.DeepEqual(certificates, m.certificates) && slices.EqualFunc(status, m.status, equalStatus) && slices.Equal(challenges, m.challenges) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Rate limits for orders. They are below those of public CAs.
@@ -99,7 +100,7 @@ func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
 			due = append(due, certRequest{name: name, reason: reason[name], observed: rec})
 		}
 	}
-	slices.SortStableFunc(due, func(a, b certRequest) int { return v.expiry(a).Compare(v.expiry(b)) })
+	lists.SortStable(due, func(a, b certRequest) int { return v.expiry(a).Compare(v.expiry(b)) })
 	free, slots := v.orderBudget()
 	due = slices.DeleteFunc(due, func(w certRequest) bool {
 		if w.source != route.SourceACME || !w.heldUntil.IsZero() {

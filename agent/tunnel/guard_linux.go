@@ -19,6 +19,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/firewall"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // guardState is used only by Run, and before and after it.
@@ -149,7 +150,7 @@ func guardRules(link string, overlay cluster.AddressRange, hostNetworks []netip.
 	for _, name := range []string{link[:min(2, len(link))], "lo\x00"} { // see Config.Link
 		rules = append(rules, []expr.Any{&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: unix.NFT_REG_1}, equals([]byte(name)), accept})
 	}
-	for _, p := range slices.SortedFunc(slices.Values(hostNetworks), func(a, b netip.Prefix) int { return a.Addr().Compare(b.Addr()) }) {
+	for _, p := range lists.Sorted(slices.Values(hostNetworks), func(a, b netip.Prefix) int { return a.Addr().Compare(b.Addr()) }) {
 		rules = append(rules, append(matchDestination(p), accept))
 	}
 	for _, p := range overlay.Prefixes() {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // handshakeTimeout is the time without a handshake after which a peer counts as silent. Active
@@ -61,7 +62,7 @@ func peersOf(self cluster.ID, own cluster.Subnet, members []cluster.Member) []pe
 		return m.Node == self || m.Tunnel == nil || m.Left || m.State == cluster.MemberLeft || m.Tunnel.Port == 0 || m.Tunnel.Key.IsZero() ||
 			m.Tunnel.Subnet.Range != own.Range || !m.Tunnel.Subnet.Valid() || m.Tunnel.Subnet.Overlaps(own.AddressRange)
 	})
-	slices.SortFunc(members, func(a, b cluster.Member) int {
+	lists.Sort(members, func(a, b cluster.Member) int {
 		return cmp.Or(cmp.Compare(a.Tunnel.Subnet.Given, b.Tunnel.Subnet.Given), a.Node.Compare(b.Node))
 	})
 	var all []peer
@@ -70,7 +71,7 @@ func peersOf(self cluster.ID, own cluster.Subnet, members []cluster.Member) []pe
 			all = append(all, peerOf(m))
 		}
 	}
-	slices.SortFunc(all, func(a, b peer) int { return cmp.Or(cmp.Compare(a.name, b.name), a.node.Compare(b.node)) })
+	lists.Sort(all, func(a, b peer) int { return cmp.Or(cmp.Compare(a.name, b.name), a.node.Compare(b.node)) })
 	return all
 }
 
@@ -95,7 +96,7 @@ func unknownPeers(have deviceState, self cluster.ID, own cluster.Subnet, members
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b peer) int { return addressOf(a.subnet).Compare(addressOf(b.subnet)) })
+	lists.Sort(all, func(a, b peer) int { return addressOf(a.subnet).Compare(addressOf(b.subnet)) })
 	return all
 }
 
@@ -179,7 +180,7 @@ func diffDevice(have deviceState, key cluster.TunnelKey, port uint16, want []pee
 			gone = append(gone, peerChange{key: key, remove: true})
 		}
 	}
-	slices.SortFunc(gone, func(a, b peerChange) int { return slices.Compare(a.key[:], b.key[:]) })
+	lists.Sort(gone, func(a, b peerChange) int { return slices.Compare(a.key[:], b.key[:]) })
 	c.peers = append(gone, c.peers...) // remove first: another peer may have their addresses now
 	return c
 }
@@ -193,7 +194,7 @@ func clamped(key cluster.TunnelKey) cluster.TunnelKey {
 }
 
 func sortedPrefixes(all []netip.Prefix) []netip.Prefix {
-	return slices.SortedFunc(slices.Values(all), func(a, b netip.Prefix) int {
+	return lists.Sorted(slices.Values(all), func(a, b netip.Prefix) int {
 		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
 	})
 }

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"maps"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // This file implements path MTU discovery (RFC 8899) for paths that silently drop large packets. A
@@ -113,7 +113,7 @@ func (all pathTable) advance(d deviceState, peers []peer, replies []probe, now t
 			changed = append(changed, p)
 		}
 	}
-	slices.SortStableFunc(due, func(a, b peer) int { return all[a.key].searchedAt.Compare(all[b.key].searchedAt) })
+	lists.SortStable(due, func(a, b peer) int { return all[a.key].searchedAt.Compare(all[b.key].searchedAt) })
 	for _, p := range due[:min(len(due), maxSearches-searches)] {
 		to := all[p.key]
 		to.hop, to.search = firstHop{p.nextHop, d.peers[p.nextHop].endpoint}, &pmtuSearch{previousMTU: to.mtu}

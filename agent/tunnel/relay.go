@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // This file implements NAT traversal and relay selection. A node behind NAT (cluster.Record.Behind)
@@ -137,7 +138,7 @@ func (s lastSeen) isReachable(d deviceState, p peer, now time.Time) bool {
 // reachablePeers returns the short IDs of the reachable peers that a node behind NAT publishes.
 func reachablePeers(peers []peer, hears func(peer) bool) (all []string) {
 	hidden, relays := 0, 0
-	sorted := slices.SortedFunc(slices.Values(peers), func(a, b peer) int { return a.node.Compare(b.node) })
+	sorted := lists.Sorted(slices.Values(peers), func(a, b peer) int { return a.node.Compare(b.node) })
 	for _, p := range sorted {
 		count, limit := &hidden, maxReachableNATPeers
 		if !p.isBehindNAT() {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/internal/files/fstree"
 	"github.com/cluster/cluster/internal/files/treecopy"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 const (
@@ -94,7 +95,7 @@ func chooseSettled(files []scannedFile, now time.Time, budget int64) []scannedFi
 		age := max(time.Second, min(now.Sub(f.changed), dirAges[path.Dir(f.name)]))
 		order[i], ranks[i] = i, age.Seconds()*float64(f.bytes+fileCost)
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(ranks[a], ranks[b]) })
+	lists.SortStable(order, func(a, b int) int { return cmp.Compare(ranks[a], ranks[b]) })
 	for _, i := range order {
 		if cost := settled[i].bytes + fileCost; cost <= budget {
 			budget, settled[i].name = budget-cost, ""

@@ -23,7 +23,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -31,6 +30,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 const (
@@ -462,7 +462,7 @@ func (m *Manager) All() []cluster.Volume {
 	for _, r := range m.volumes {
 		all = append(all, r.Volume)
 	}
-	slices.SortFunc(all, func(a, b cluster.Volume) int {
+	lists.Sort(all, func(a, b cluster.Volume) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID))
 	})
 	return all

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 var (
@@ -24,7 +25,7 @@ var (
 func (m *Manager) Damaged() []cluster.ID {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.SortedFunc(maps.Keys(m.damaged), cluster.ID.Compare)
+	return lists.Sorted(maps.Keys(m.damaged), cluster.ID.Compare)
 }
 
 // CheckRebuilt returns an error with CodeUnavailable while a volume waits for [Manager.Rebuild].

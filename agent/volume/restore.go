@@ -10,12 +10,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/fstree"
 	"github.com/cluster/cluster/internal/files/treecopy"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // stagingDirName is the directory that holds restored content until it is complete. It is next to
@@ -120,7 +120,7 @@ func (m *Manager) InterruptedRestores() (ids []cluster.ID) {
 			ids = append(ids, id)
 		}
 	}
-	slices.SortFunc(ids, cluster.ID.Compare)
+	lists.Sort(ids, cluster.ID.Compare)
 	return ids
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/filetree"
 	"github.com/cluster/cluster/internal/files/treecopy"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // storedInode is the entry of a stream that has a file's content.
@@ -65,7 +66,7 @@ func ListBackup(ctx context.Context, from io.Reader, name filetree.Name) ([]file
 	if found[name].IsDir() {
 		delete(found, name)
 	}
-	return slices.SortedFunc(maps.Values(found), func(a, b filetree.File) int { return strings.Compare(string(a.Name), string(b.Name)) }), nil
+	return lists.Sorted(maps.Values(found), func(a, b filetree.File) int { return strings.Compare(string(a.Name), string(b.Name)) }), nil
 }
 
 // ExtractPath writes a tar archive of one file or directory of a stream. Entries have their names in the

@@ -12,6 +12,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // OnLockedThread runs f on a locked OS thread that is never reused, and waits for it to return.
@@ -159,7 +161,7 @@ func mountAll(mounts []Mount) error {
 		}
 		all = append(all, opened{m, fd})
 	}
-	slices.SortStableFunc(all, func(a, b opened) int { return cmp.Compare(a.Target, b.Target) }) // parents before children
+	lists.SortStable(all, func(a, b opened) int { return cmp.Compare(a.Target, b.Target) }) // parents before children
 	for _, o := range all {
 		err := unix.Mount("/proc/self/fd/"+strconv.Itoa(o.fd), o.Target, "", unix.MS_BIND|unix.MS_REC, "")
 		if err == nil && o.ReadOnly {

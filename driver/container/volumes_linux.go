@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/internal/files/treecopy"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // prepareVolume applies the Fill and Unclaimed of a mount. source is its opened Source.
@@ -93,7 +94,7 @@ func (v Isolation) mountVolumes(r rootFS, sources []int) (procMounts []string, e
 	for i := range order {
 		order[i] = i
 	}
-	slices.SortStableFunc(order, func(i, j int) int { return cmp.Compare(path.Clean(v.Mounts[i].Target), path.Clean(v.Mounts[j].Target)) })
+	lists.SortStable(order, func(i, j int) int { return cmp.Compare(path.Clean(v.Mounts[i].Target), path.Clean(v.Mounts[j].Target)) })
 	for _, i := range order {
 		m := v.Mounts[i]
 		if path.Clean(m.Target) == "/proc" && m.Tmpfs == nil && v.Box.MachinePIDs && isOnFilesystem(sources[i], unix.PROC_SUPER_MAGIC) {

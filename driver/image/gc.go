@@ -18,6 +18,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Use identifies the holder of an image.
@@ -128,7 +129,7 @@ func (r *refCounts) unused(since time.Time) []string {
 			all = append(all, id)
 		}
 	}
-	slices.SortFunc(all, func(x, y string) int { return cmp.Or(r.Used[x].Compare(r.Used[y]), cmp.Compare(x, y)) })
+	lists.Sort(all, func(x, y string) int { return cmp.Or(r.Used[x].Compare(r.Used[y]), cmp.Compare(x, y)) })
 	return all
 }
 

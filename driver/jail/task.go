@@ -191,7 +191,7 @@ func (s taskSpec) validate() []driver.ConfigError {
 	if s.OOMScoreAdj < -1000 || s.OOMScoreAdj > 1000 {
 		report("oom_score_adj", "must be from -1000 to 1000, not %d", s.OOMScoreAdj)
 	}
-	slices.SortFunc(all, func(a, b driver.ConfigError) int { return strings.Compare(a.Text, b.Text) })
+	lists.Sort(all, func(a, b driver.ConfigError) int { return strings.Compare(a.Text, b.Text) })
 	return all
 }
 

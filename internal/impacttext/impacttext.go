@@ -54,7 +54,7 @@ func countUnprotected(nodes []api.NodeImpact) (count int) {
 
 // WorstFirst returns a copy of nodes, sorted by how much would stay down.
 func WorstFirst(nodes []api.NodeImpact) []api.NodeImpact {
-	return slices.SortedStableFunc(slices.Values(nodes), func(a, b api.NodeImpact) int {
+	return lists.SortedStable(slices.Values(nodes), func(a, b api.NodeImpact) int {
 		return cmp.Or(lists.CompareBool(b.Outage, a.Outage), Stopped(&b)-Stopped(&a))
 	})
 }
@@ -66,7 +66,7 @@ func Stopped(n *api.NodeImpact) int { return len(Services(n, api.OutcomeStaysDow
 // last, so that a shortened list has the causes.
 func Services(n *api.NodeImpact, outcomes ...api.Outcome) []api.ServiceImpact {
 	found := lists.Filter(n.Services, func(s api.ServiceImpact) bool { return slices.Contains(outcomes, s.Outcome) })
-	slices.SortStableFunc(found, func(a, b api.ServiceImpact) int { return lists.CompareBool(a.DependsOn != "", b.DependsOn != "") })
+	lists.SortStable(found, func(a, b api.ServiceImpact) int { return lists.CompareBool(a.DependsOn != "", b.DependsOn != "") })
 	return found
 }
 
@@ -121,7 +121,7 @@ func ClusterParts(n *api.NodeImpact) (parts []ClusterPart) {
 
 // OldestBackupFirst returns a copy of volumes that starts with those without a backup.
 func OldestBackupFirst(volumes []api.VolumeImpact) []api.VolumeImpact {
-	return slices.SortedStableFunc(slices.Values(volumes), func(a, b api.VolumeImpact) int { return a.BackedUpAt.Compare(b.BackedUpAt) })
+	return lists.SortedStable(slices.Values(volumes), func(a, b api.VolumeImpact) int { return a.BackedUpAt.Compare(b.BackedUpAt) })
 }
 
 // DataLoss says which of a volume's data would be lost with its node.

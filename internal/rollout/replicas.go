@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -43,7 +44,7 @@ func Latest(job *cluster.Job, allocs []api.AllocListStub) (latest []api.AllocLis
 			latest = append(latest, a)
 		}
 	}
-	slices.SortFunc(latest, func(a, b api.AllocListStub) int {
+	lists.Sort(latest, func(a, b api.AllocListStub) int {
 		return cmp.Or(Number(a)-Number(b), cmp.Compare(a.CreateIndex, b.CreateIndex))
 	})
 	return latest

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -54,7 +55,7 @@ func Read(ctx context.Context, client Client, job *cluster.Job) (*State, error) 
 		}
 		s.Index[list] = meta.Index
 	}
-	slices.SortStableFunc(s.Allocs, func(a, b api.AllocListStub) int {
+	lists.SortStable(s.Allocs, func(a, b api.AllocListStub) int {
 		return cmp.Compare(a.CreateIndex, b.CreateIndex)
 	})
 	return s, nil

@@ -12,6 +12,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
@@ -51,7 +52,7 @@ func (b *jobBuilder) network(group *hclblock.Block, services []types.ServiceConf
 		network.Block("attach", defaultBridge)
 	}
 	keys := sortedKeys(s.Networks)
-	slices.SortStableFunc(keys, func(x, y string) int { return b.networkRank(x) - b.networkRank(y) })
+	lists.SortStable(keys, func(x, y string) int { return b.networkRank(x) - b.networkRank(y) })
 	for _, key := range keys {
 		n := b.Project.Networks[key]
 		attach := network.Block("attach", cmp.Or(n.Name, key)).Set("aliases", b.aliases(s.Networks[key])).Set("internal", n.Internal)

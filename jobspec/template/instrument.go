@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"text/template/parse"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // The names that instrumentation adds to a template. Templates cannot call them, because
@@ -82,7 +84,7 @@ func parseTemplate(t Template) (*parsedTemplate, error) {
 			tree.Root.Nodes = slices.Concat([]parse.Node{enter}, tree.Root.Nodes, []parse.Node{leave})
 		}
 	}
-	slices.SortFunc(p.calls, func(a, b callSite) int { return a.line - b.line })
+	lists.Sort(p.calls, func(a, b callSite) int { return a.line - b.line })
 	return p, nil
 }
 

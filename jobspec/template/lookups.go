@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // lookupReadFunction returns the named function if it reads cluster data, and nil otherwise. Only
@@ -356,7 +357,7 @@ func (r *renderer) keys(text string, flat, safe bool) []*pair {
 			pairs = append(pairs, &pair{Path: fullKey, Key: key, Value: v.Items[name], CreateIndex: v.CreateIndex, ModifyIndex: v.ModifyIndex})
 		}
 	}
-	slices.SortStableFunc(pairs, func(a, b *pair) int { return strings.Compare(a.Path, b.Path) })
+	lists.SortStable(pairs, func(a, b *pair) int { return strings.Compare(a.Path, b.Path) })
 	if safe && len(pairs) == 0 {
 		r.addMissing(l, fmt.Sprintf("there are no keys under %q: %s", prefix, r.putCommand(l)))
 	}
@@ -425,7 +426,7 @@ func (r *renderer) service(args ...string) ([]*instance, error) {
 			return nil, err
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *instance) int { return cmp.Or(strings.Compare(a.Node, b.Node), strings.Compare(a.ID, b.ID)) })
+	lists.SortStable(all, func(a, b *instance) int { return cmp.Or(strings.Compare(a.Node, b.Node), strings.Compare(a.ID, b.ID)) })
 	return all, nil
 }
 
@@ -491,7 +492,7 @@ func (r *renderer) services(...string) []*service {
 		slices.Sort(s.Tags)
 		s.Tags = slices.Compact(s.Tags)
 	}
-	slices.SortFunc(all, func(a, b *service) int { return strings.Compare(a.Name, b.Name) })
+	lists.Sort(all, func(a, b *service) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -110,7 +111,7 @@ func showAccess(v *pageRequest) error {
 			p.MayNot = append(p.MayNot, one.words)
 		}
 	}
-	slices.SortFunc(policies, func(a, b *cluster.ACLPolicy) int { return strings.Compare(a.Name, b.Name) })
+	lists.Sort(policies, func(a, b *cluster.ACLPolicy) int { return strings.Compare(a.Name, b.Name) })
 	policies, p.MorePolicies = truncate(policies, maxPolicies)
 	for _, one := range policies {
 		p.Policies = append(p.Policies, policyRow{ACLPolicy: one})

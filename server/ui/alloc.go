@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -137,7 +138,7 @@ func showAlloc(v *pageRequest) error {
 	wg.Wait()
 	p.Charts = allocCharts(a, coreMHz, history)
 	p.Checks = slices.AppendSeq(p.Checks, maps.Values(checks))
-	slices.SortFunc(p.Checks, func(a, b cluster.CheckStatus) int {
+	lists.Sort(p.Checks, func(a, b cluster.CheckStatus) int {
 		return cmp.Or(strings.Compare(a.Service, b.Service), strings.Compare(a.Check, b.Check))
 	})
 	for i := range a.TaskStates {

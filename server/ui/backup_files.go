@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/url"
 	"path"
-	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -73,7 +72,7 @@ func showBackupFiles(v *pageRequest) error {
 	case req.Path != "." && !p.Encrypted:
 		p.Parent = link("files", req.Path.Dir())
 	}
-	slices.SortStableFunc(files, func(a, b filetree.File) int { return lists.CompareBool(b.IsDir(), a.IsDir()) })
+	lists.SortStable(files, func(a, b filetree.File) int { return lists.CompareBool(b.IsDir(), a.IsDir()) })
 	if p.All = len(files); !p.Encrypted {
 		files, p.Prev, p.Next = paginate(files, filesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -58,7 +59,7 @@ func showCertificates(v *pageRequest) error {
 		}
 	}
 	rank := map[cluster.Condition]int{cluster.ConditionUnhealthy: 0, cluster.ConditionChanging: 1, cluster.ConditionHealthy: 2}
-	slices.SortStableFunc(p.Certificates, func(a, b certificateRow) int {
+	lists.SortStable(p.Certificates, func(a, b certificateRow) int {
 		return cmp.Or(rank[a.Condition]-rank[b.Condition], slices.Compare(a.Names, b.Names))
 	})
 	p.Certificates, p.Prev, p.Next = paginate(p.Certificates, certificatesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)

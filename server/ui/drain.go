@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/impacttext"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -143,7 +144,7 @@ func (pr *pageRequest) migrations(ctx context.Context, since time.Time, all []ap
 		left = append(left, migrationRow{allocRow: newAllocRow(a)})
 		next[a.ID] = a.NextAllocation
 	}
-	slices.SortFunc(left, func(a, b migrationRow) int {
+	lists.Sort(left, func(a, b migrationRow) int {
 		return cmp.Or(cmp.Compare(b.Since, a.Since), strings.Compare(a.Name, b.Name))
 	})
 	left, _ = truncate(left, maxAllocs)

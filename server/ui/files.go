@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"net/url"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -84,7 +83,7 @@ func showFiles(v *pageRequest) error {
 	if p.Path != "/" {
 		p.Parent = fileURL(a, "files", path.Dir(p.Path))
 	}
-	slices.SortStableFunc(entries, func(a, b cluster.FileEntry) int {
+	lists.SortStable(entries, func(a, b cluster.FileEntry) int {
 		return cmp.Or(lists.CompareBool(b.IsDir, a.IsDir), strings.Compare(a.Name, b.Name))
 	})
 	p.All = len(entries)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -57,7 +58,7 @@ func showImages(v *pageRequest) error {
 	}
 	p.Namespaces = slices.ContainsFunc(images, func(i api.ImageListStub) bool { return i.Namespace != cluster.DefaultNamespace })
 	images = slices.DeleteFunc(images, func(i api.ImageListStub) bool { return !hasText(p.Find, i.ShortName(), i.Namespace, i.ID) })
-	slices.SortFunc(images, func(a, b api.ImageListStub) int {
+	lists.Sort(images, func(a, b api.ImageListStub) int {
 		return cmp.Or(strings.Compare(a.Repository(), b.Repository()), strings.Compare(a.Namespace, b.Namespace), cmp.Compare(b.PushTime, a.PushTime))
 	})
 	images, p.Prev, p.Next = paginate(images, imagesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -67,7 +68,7 @@ func showIngress(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(nodes, func(a, b api.NodeListStub) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
+	lists.Sort(nodes, func(a, b api.NodeListStub) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
 	states, errs := v.ingressStates(ctx, nodes)
 	p := ingressPage{Find: v.filterText()}
 	for i, n := range nodes {

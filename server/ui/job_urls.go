@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/text/routeurl"
 	"github.com/cluster/cluster/server/api"
 )
@@ -76,7 +77,7 @@ func urlsOf(routers []route.RouterState, listeners []listenerRow) (all []publicU
 			}
 		}
 	}
-	slices.SortStableFunc(all, func(a, b publicURL) int { return strings.Compare(a.Service, b.Service) })
+	lists.SortStable(all, func(a, b publicURL) int { return strings.Compare(a.Service, b.Service) })
 	return all
 }
 

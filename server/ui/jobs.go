@@ -4,10 +4,10 @@ package ui
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -59,7 +59,7 @@ func showJobs(v *pageRequest) error {
 		}
 	}
 	rank := map[string]int{"ill": 0, "running": 1, "stopped": 2}
-	slices.SortStableFunc(p.Jobs, func(a, b jobRow) int {
+	lists.SortStable(p.Jobs, func(a, b jobRow) int {
 		return cmp.Or(rank[jobCategory(&a.JobCondition)]-rank[jobCategory(&b.JobCondition)], strings.Compare(a.ID, b.ID), strings.Compare(a.Namespace, b.Namespace))
 	})
 	at := parsePageNumber(q.Get("page"))

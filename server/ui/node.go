@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -119,7 +120,7 @@ func showNode(v *pageRequest) error {
 	}
 	p.Load = newNodeLoad(&node.NodeResources, &node.ReservedResources, &load, stats)
 	p.History = v.embeddedHistory(ctx, v.nodeSubject(node, &load))
-	slices.SortFunc(p.Running, func(a, b allocRow) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
+	lists.Sort(p.Running, func(a, b allocRow) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
 	if n := len(p.Running); n > 2*maxAllocs {
 		p.Running, p.MoreRuns = p.Running[:2*maxAllocs], n-2*maxAllocs
 	}

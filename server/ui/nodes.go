@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -140,7 +141,7 @@ func showNodes(v *pageRequest) error {
 		_, condition := nodeState(n)
 		return slices.Index([]cluster.Condition{cluster.ConditionUnhealthy, cluster.ConditionChanging, cluster.ConditionHealthy}, condition)
 	}
-	slices.SortFunc(shown, func(a, b *api.NodeListStub) int {
+	lists.Sort(shown, func(a, b *api.NodeListStub) int {
 		return cmp.Or(rank(a)-rank(b), strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID))
 	})
 	shown, p.Prev, p.Next = paginate(shown, nodesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)

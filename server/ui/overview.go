@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -224,7 +225,7 @@ func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) 
 	}
 	p.addHostWarnings(nodes)
 	rank := map[cluster.Condition]int{cluster.ConditionUnhealthy: 0, cluster.ConditionChanging: 1, cluster.ConditionHealthy: 2}
-	slices.SortStableFunc(p.Nodes, func(a, b nodeCard) int {
+	lists.SortStable(p.Nodes, func(a, b nodeCard) int {
 		worse := 0
 		if len(p.Nodes) > maxNodes { // otherwise keep a stable order
 			worse = rank[a.Condition] - rank[b.Condition]

@@ -90,7 +90,7 @@ func problemURL(p api.Problem, nodes []api.NodeListStub) string {
 
 // summarize sorts the issues and sets the headline.
 func (p *overviewPage) summarize() {
-	slices.SortStableFunc(p.Issues, func(a, b issue) int { return lists.CompareBool(b.Severe, a.Severe) })
+	lists.SortStable(p.Issues, func(a, b issue) int { return lists.CompareBool(b.Severe, a.Severe) })
 	n := len(p.Issues) + p.Unlisted + p.Hidden
 	for _, one := range p.Issues {
 		n += len(one.Effects)

@@ -169,7 +169,7 @@ func showService(v *pageRequest) error {
 	if key.Namespace != cluster.DefaultNamespace {
 		p.DNSName = key.ID + "." + key.Namespace + ".ns.cluster.internal"
 	}
-	slices.SortStableFunc(instances, func(a, b cluster.ServiceInstanceStatus) int { // those that receive no traffic first
+	lists.SortStable(instances, func(a, b cluster.ServiceInstanceStatus) int { // those that receive no traffic first
 		return lists.CompareBool(a.Behind, b.Behind)
 	})
 	instances, p.Prev, p.Next = paginate(instances, instancesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)

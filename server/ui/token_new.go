@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )
@@ -69,7 +70,7 @@ func (pr *pageRequest) tokenForm(ctx context.Context) (newTokenPage, error) {
 		p.Roles = append(p.Roles, formChoice{role.ID, role.Name, role.Description, slices.Contains(pr.PostForm["role"], role.ID)})
 	}
 	for _, list := range [][]formChoice{p.Policies, p.Roles} {
-		slices.SortFunc(list, func(a, b formChoice) int { return strings.Compare(a.Label, b.Label) })
+		lists.Sort(list, func(a, b formChoice) int { return strings.Compare(a.Label, b.Label) })
 	}
 	for _, one := range [][2]string{{"1h", "In 1 hour"}, {"24h", "In 1 day"}, {"168h", "In 7 days"}, {"720h", "In 30 days"}, {"2160h", "In 90 days"}, {"8760h", "In 1 year"}, {neverExpires, "Never"}} {
 		chosen := one[0] == pr.PostFormValue("ttl") || pr.Method == http.MethodGet && one[0] == "2160h"

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/storage/testrestore"
 	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
@@ -121,7 +122,7 @@ func showVolumes(v *pageRequest) error {
 			p.Volumes = append(p.Volumes, row)
 		}
 	}
-	slices.SortStableFunc(p.Volumes, func(a, b volumeSummary) int { return strings.Compare(a.Name, b.Name) })
+	lists.SortStable(p.Volumes, func(a, b volumeSummary) int { return strings.Compare(a.Name, b.Name) })
 	p.Volumes, p.Prev, p.Next = paginate(p.Volumes, volumesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
 	return v.render("volumes", pageInfo{title: "Volumes", section: "volumes", topics: []string{api.TopicVolume, api.TopicNode}, index: meta.Index}, p)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/netaliases"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
@@ -135,8 +136,8 @@ func networkPeers(table *netaliases.Table, members []cluster.Member) network.Pee
 			peers.NodePortSources = append(peers.NodePortSources, network.NodePortSources(t.Subnet)...)
 		}
 	}
-	slices.SortFunc(peers.Nodes, netip.Addr.Compare)
-	slices.SortFunc(peers.NodePortSources, netip.Addr.Compare)
+	lists.Sort(peers.Nodes, netip.Addr.Compare)
+	lists.Sort(peers.NodePortSources, netip.Addr.Compare)
 	return peers
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/diskio"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -156,7 +157,7 @@ func (enforcer *policyEnforcer) applyLocked() {
 			local = append(local, endpoints...)
 		}
 	}
-	slices.SortStableFunc(local, func(a, b cluster.Endpoint) int { return a.Alloc.Compare(b.Alloc) })
+	lists.SortStable(local, func(a, b cluster.Endpoint) int { return a.Alloc.Compare(b.Alloc) })
 	instances, hosts := cluster.InstancesOf(enforcer.members(), enforcer.self, local)
 	if enforcer.applied && slices.Equal(enforcer.hosts, hosts) && slices.EqualFunc(enforcer.instances, instances, cluster.ServiceInstance.Equal) {
 		return

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
@@ -43,7 +44,7 @@ func shouldRelay(self cluster.ID, members []cluster.Member, waited time.Duration
 			candidates = append(candidates, m.Node)
 		}
 	}
-	slices.SortFunc(candidates, cluster.ID.Compare)
+	lists.Sort(candidates, cluster.ID.Compare)
 	turn := slices.Index(candidates, self)
 	return behindNAT >= 2 && relays < enough && turn >= 0 && waited >= time.Duration(max(0, turn-(enough-relays)+1))*relayTurnTimeout
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 const (
@@ -70,7 +71,7 @@ func (c *Checker) Faults(ctx context.Context, _ []cluster.NodeFault) (faults []c
 		c.catalog, c.due = catalog, due
 	}
 	byAddress := func(a, b backend) int { return cmp.Or(a.alloc.Compare(b.alloc), a.address.Compare(b.address)) }
-	for _, b := range slices.SortedFunc(maps.Keys(c.due), byAddress) {
+	for _, b := range lists.Sorted(maps.Keys(c.due), byAddress) {
 		if now.Before(c.due[b]) || len(faults) > 0 && faults[len(faults)-1].Alloc == b.alloc {
 			continue
 		}

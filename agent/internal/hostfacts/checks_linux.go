@@ -137,7 +137,7 @@ func isConfirmed(own time.Time, isServer bool, trusted []time.Time, servers int)
 // clockFaults compares a clock with the cluster time: the median of the servers' clocks, or the later
 // of the two in the middle.
 func clockFaults(own time.Time, servers []time.Time) []cluster.NodeFault {
-	median := slices.SortedFunc(slices.Values(servers), time.Time.Compare)[len(servers)/2]
+	median := lists.Sorted(slices.Values(servers), time.Time.Compare)[len(servers)/2]
 	skew, direction := own.Sub(median), "ahead"
 	if skew.Abs() <= hosthealth.CriticalSkew {
 		return nil

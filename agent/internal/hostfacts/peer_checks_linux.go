@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/firewall"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 const (
@@ -35,7 +36,7 @@ func (r *rotation) next(peers []cluster.ID, previous []cluster.NodeFault, n int)
 			chosen = append(chosen, fault.Peer)
 		}
 	}
-	ring := slices.SortedFunc(slices.Values(peers), cluster.ID.Compare)
+	ring := lists.Sorted(slices.Values(peers), cluster.ID.Compare)
 	start := max(0, slices.IndexFunc(ring, func(id cluster.ID) bool { return id.Compare(r.last) > 0 }))
 	for _, id := range slices.Concat(ring[start:], ring[:start]) {
 		if n > 0 && !slices.Contains(chosen, id) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
@@ -42,7 +43,7 @@ func isLivePeer(self cluster.ID, m cluster.Member) bool {
 // Every node is therefore probed by some others, and in a cluster of five by all.
 func choosePeers(self cluster.ID, members []cluster.Member) (chosen []cluster.Member) {
 	ring := slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool { return !isLivePeer(self, m) })
-	slices.SortFunc(ring, func(a, b cluster.Member) int { return a.Node.Compare(b.Node) })
+	lists.Sort(ring, func(a, b cluster.Member) int { return a.Node.Compare(b.Node) })
 	next, _ := slices.BinarySearchFunc(ring, self, func(m cluster.Member, id cluster.ID) int { return m.Node.Compare(id) })
 	servers := 0
 	for i, m := range slices.Concat(ring[next:], ring[:next]) {

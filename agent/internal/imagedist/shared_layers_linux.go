@@ -21,6 +21,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/web"
@@ -165,7 +166,7 @@ func (d *Distributor) Look(ctx context.Context, name string, layers []digest.Dig
 	}
 	wg.Wait()
 	for layer, nodes := range holders {
-		slices.SortStableFunc(nodes, func(a, b cluster.ID) int { return slow[a] - slow[b] })
+		lists.SortStable(nodes, func(a, b cluster.ID) int { return slow[a] - slow[b] })
 		if slow[nodes[0]] > 0 {
 			sight.Costly = append(sight.Costly, layer)
 		} else {

@@ -22,6 +22,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/text/nginxvar"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
@@ -61,7 +62,7 @@ func resolveAuth(middlewares map[string]route.Middleware, users []api.IngressUse
 	}
 	middlewares = maps.Clone(middlewares)
 	maps.Copy(middlewares, resolved)
-	slices.SortFunc(problems, func(a, b route.Problem) int { return cmp.Compare(a.Place, b.Place) })
+	lists.Sort(problems, func(a, b route.Problem) int { return cmp.Compare(a.Place, b.Place) })
 	return middlewares, problems
 }
 

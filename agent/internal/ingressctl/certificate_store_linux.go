@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -95,7 +96,7 @@ func (s *certificateStore) loadCache() (records []cluster.CertificateRecord, ok 
 // saveCache writes the records that contain secrets. The others are useless without the servers.
 func (s *certificateStore) saveCache(records []cluster.CertificateRecord) {
 	records = slices.DeleteFunc(slices.Clone(records), func(r cluster.CertificateRecord) bool { return len(r.Secret) == 0 })
-	slices.SortFunc(records, func(a, b cluster.CertificateRecord) int { return strings.Compare(a.Key, b.Key) })
+	lists.Sort(records, func(a, b cluster.CertificateRecord) int { return strings.Compare(a.Key, b.Key) })
 	err := atomicfile.WriteJSONConcurrent(s.file, records, atomicfile.SyncFile)
 	if err != nil {
 		s.log.Warn("cannot cache certificates for use while no server is reachable", "err", err)

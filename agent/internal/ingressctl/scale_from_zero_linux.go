@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
@@ -94,7 +95,7 @@ func mergeIdleServices(previous []api.IdleService, resp *api.SelfIdleServicesRes
 			all = append(all, s)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b api.IdleService) int {
+	lists.SortStable(all, func(a, b api.IdleService) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Job, b.Job))
 	})
 	return all

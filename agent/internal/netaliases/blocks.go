@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // aliasMember is an allocation that has an alias. One that lists the alias in its attach block has a
@@ -65,7 +66,7 @@ func best(members []aliasMember, keep func(aliasMember) bool) (all []aliasMember
 		}
 		all = append(all, m)
 	}
-	slices.SortFunc(all, func(a, b aliasMember) int { return a.Addresses[0].Compare(b.Addresses[0]) })
+	lists.Sort(all, func(a, b aliasMember) int { return a.Addresses[0].Compare(b.Addresses[0]) })
 	return all
 }
 

@@ -112,11 +112,11 @@ func New(in Input) *Table {
 		}
 	}
 	for _, n := range t.networks {
-		slices.SortFunc(n.addresses, netip.Addr.Compare)
-		slices.SortFunc(n.fixed, func(a, b fixedMember) int { return cmp.Or(b.rank-a.rank, a.actual.Compare(b.actual)) })
+		lists.Sort(n.addresses, netip.Addr.Compare)
+		lists.Sort(n.fixed, func(a, b fixedMember) int { return cmp.Or(b.rank-a.rank, a.actual.Compare(b.actual)) })
 		for _, a := range n.aliases {
-			slices.SortFunc(a.running, netip.Addr.Compare)
-			slices.SortFunc(a.backends, netip.Addr.Compare)
+			lists.Sort(a.running, netip.Addr.Compare)
+			lists.Sort(a.backends, netip.Addr.Compare)
 			if a.hasBlock {
 				a.backends = addressesOf(best(a.members, nil))
 			}
@@ -220,7 +220,7 @@ func (t *Table) Aliases() (all []cluster.NetworkAlias) {
 			}
 		}
 	}
-	slices.SortFunc(all, cluster.NetworkAlias.Compare)
+	lists.Sort(all, cluster.NetworkAlias.Compare)
 	return all
 }
 

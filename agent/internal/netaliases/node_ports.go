@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // NodePort is a port that all nodes forward to the members of an alias.
@@ -55,7 +56,7 @@ func NodePorts(in Input) []NodePort {
 		}
 	}
 	var all []NodePort
-	for _, port := range slices.SortedFunc(maps.Keys(ports), cluster.TransportPort.Compare) {
+	for _, port := range lists.Sorted(maps.Keys(ports), cluster.TransportPort.Compare) {
 		p := ports[port]
 		for _, m := range best(members[port], nil) {
 			at := slices.IndexFunc(m.block.Ports, func(own cluster.PublishedPort) bool {
@@ -85,7 +86,7 @@ func nodePortMembers(in Input) (all []aliasMember) {
 	for i := range in.Local {
 		add(&in.Local[i], false)
 	}
-	slices.SortStableFunc(all, func(a, b aliasMember) int {
+	lists.SortStable(all, func(a, b aliasMember) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.block.Name, b.block.Name))
 	})
 	return all

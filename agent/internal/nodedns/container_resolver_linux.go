@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/cluster/cluster/agent/network"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // ContainerResolver chooses the DNS addresses for containers and listens on them on demand.
@@ -118,7 +119,7 @@ func (r *ContainerResolver) Addresses(gateways []netip.Addr) ([]netip.Addr, erro
 		return nil, errors.New(strings.Join(problems, "; "))
 	}
 	// IPv4 first: an unreachable resolver costs nothing at the end of the list.
-	slices.SortStableFunc(found, func(a, b netip.Addr) int { return a.BitLen() - b.BitLen() })
+	lists.SortStable(found, func(a, b netip.Addr) int { return a.BitLen() - b.BitLen() })
 	return found, nil
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/diskio"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/link"
 )
@@ -199,7 +200,7 @@ func (s *snapshot) findServers() (alive, others []cluster.ID) {
 			others = append(others, id)
 		}
 	}
-	slices.SortFunc(others, cluster.ID.Compare)
+	lists.Sort(others, cluster.ID.Compare)
 	return alive, others
 }
 
@@ -398,7 +399,7 @@ func (d *Directory) KnownExcept(except cluster.ID) []cluster.ID {
 			others = append(others, id)
 		}
 	}
-	slices.SortFunc(others, cluster.ID.Compare)
+	lists.Sort(others, cluster.ID.Compare)
 	return slices.DeleteFunc(append(all, others...), func(id cluster.ID) bool { return id == except })
 }
 

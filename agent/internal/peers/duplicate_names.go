@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/agent/dns"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -32,7 +33,7 @@ func formatDuplicates(all map[string][]namedNode) []string {
 		if len(nodes) < 2 || name == "" {
 			continue
 		}
-		slices.SortFunc(nodes, func(a, b namedNode) int { return a.id.Compare(b.id) })
+		lists.Sort(nodes, func(a, b namedNode) int { return a.id.Compare(b.id) })
 		var entries []string
 		for _, n := range nodes[:min(len(nodes), maxDuplicatesListed)] {
 			entries = append(entries, fmt.Sprintf("%s (%s)", n.id.Short(), n.addr))

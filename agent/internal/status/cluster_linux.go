@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/pki"
@@ -57,7 +58,7 @@ func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 			view.Leader, newest = c.Leader, c
 		}
 	}
-	slices.SortStableFunc(view.Servers, func(a, b api.ServerView) int { return strings.Compare(a.Name, b.Name) })
+	lists.SortStable(view.Servers, func(a, b api.ServerView) int { return strings.Compare(a.Name, b.Name) })
 	return view
 }
 
@@ -74,7 +75,7 @@ func (r *Reporter) serverIDs(gossiped []cluster.Member) []cluster.ID {
 		ids = append(ids, r.cfg.Self)
 		ids = append(ids, r.cfg.Server.Progress().Seats...)
 	}
-	slices.SortFunc(ids, cluster.ID.Compare)
+	lists.Sort(ids, cluster.ID.Compare)
 	return slices.DeleteFunc(slices.Compact(ids), r.cfg.Trust.IsRemoved)
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -93,7 +94,7 @@ func merge(stored *api.StoredBackups, deleted api.StoredBackups, exists bool) {
 	stored.Warnings = slices.DeleteFunc(slices.Compact(stored.Warnings), func(text string) bool { return text == "" })
 	stored.Destination = cmp.Or(stored.Destination, deleted.Destination)
 	stored.Backups = append(stored.Backups, deleted.Backups...)
-	slices.SortStableFunc(stored.Backups, func(a, b api.StoredBackup) int { return b.At.Compare(a.At) })
+	lists.SortStable(stored.Backups, func(a, b api.StoredBackup) int { return b.At.Compare(a.At) })
 }
 
 func checkListing(c *cli.Context, s Source, stored *api.StoredBackups) error {

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Kind is the kind of a Permission. It is also the flag of `cluster node allow`.
@@ -141,7 +143,7 @@ func (a Allowance) CoversTarget(need Permission) bool {
 // not follow a link that a container has put there.
 func (a Allowance) With(more ...Permission) Allowance {
 	all := slices.Concat(a, more)
-	slices.SortStableFunc(all, func(p, q Permission) int { return cmp.Or(cmp.Compare(p.Kind, q.Kind), cmp.Compare(p.Value, q.Value)) })
+	lists.SortStable(all, func(p, q Permission) int { return cmp.Or(cmp.Compare(p.Kind, q.Kind), cmp.Compare(p.Value, q.Value)) })
 	return slices.CompactFunc(all, func(p, q Permission) bool { return p.String() == q.String() })
 }
 

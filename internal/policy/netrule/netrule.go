@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // The IP protocol numbers that a rule can name.
@@ -77,7 +79,7 @@ func ParseRanges(cidr string, except []string) ([]Range, error) {
 		}
 		holes = append(holes, Range{p.Addr(), lastAddr(p)})
 	}
-	slices.SortFunc(holes, CompareRanges)
+	lists.Sort(holes, CompareRanges)
 	var all []Range
 	next, last := whole.Addr(), lastAddr(whole)
 	for _, hole := range holes {

@@ -151,7 +151,7 @@ func (p *planner) capacityJob(pool string, demands []demand) (*cluster.Job, erro
 	template := job.TaskGroups[0]
 	job.ID, job.Namespace, job.NodePool = project.JobID(p.config.Name, "capacity.check"), p.config.Namespace, pool
 	job.Name, job.TaskGroups, job.Meta = job.ID, nil, map[string]string{project.MetaProject: p.config.Name}
-	slices.SortStableFunc(demands, func(a, b demand) int {
+	lists.SortStable(demands, func(a, b demand) int {
 		return cmp.Or(cmp.Compare(min(len(p.demandConstraints(b)), 1), min(len(p.demandConstraints(a)), 1)),
 			cmp.Compare(b.each.MemoryMB, a.each.MemoryMB))
 	})

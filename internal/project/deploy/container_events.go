@@ -3,11 +3,11 @@
 package deploy
 
 import (
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -59,6 +59,6 @@ func (f *EventFeed) Next(project string, allocs []api.AllocListStub) (all []Cont
 		}
 	}
 	f.seen = seen
-	slices.SortStableFunc(all, func(a, b ContainerEvent) int { return a.Time.Compare(b.Time) })
+	lists.SortStable(all, func(a, b ContainerEvent) int { return a.Time.Compare(b.Time) })
 	return all
 }

@@ -235,7 +235,7 @@ func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []s
 
 // plannedVolumes returns api.Colocation.PlannedVolumes for the nodes that were chosen so far.
 func (p *planner) plannedVolumes() []cluster.ID {
-	return slices.DeleteFunc(slices.SortedFunc(maps.Values(p.newVolumes), cluster.ID.Compare), cluster.ID.IsZero)
+	return slices.DeleteFunc(lists.Sorted(maps.Values(p.newVolumes), cluster.ID.Compare), cluster.ID.IsZero)
 }
 
 // colocateJobs leaves the choice to the servers. If they are too old, or the request too large, it

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/colocate"
 	"github.com/cluster/cluster/server/api"
@@ -63,7 +64,7 @@ func (p *planner) findReplicaNode(ctx context.Context, j *selectedJob, volumes [
 	}
 	for most := 0; ; most++ {
 		var excluded []cluster.Constraint
-		for _, node := range slices.SortedFunc(maps.Keys(replicas), cluster.ID.Compare) {
+		for _, node := range lists.Sorted(maps.Keys(replicas), cluster.ID.Compare) {
 			if replicas[node] > most {
 				excluded = append(excluded, colocate.NodeConstraint("!=", node))
 			}

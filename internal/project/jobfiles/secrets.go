@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -65,7 +66,7 @@ func (p protector) replace(text, left, right string, reference func(key string) 
 	if len(p.file.values) == 0 || strings.Contains(p.file.text, `"`+text+`"`) {
 		return text
 	}
-	names := slices.SortedFunc(maps.Keys(p.file.values), func(a, b string) int {
+	names := lists.Sorted(maps.Keys(p.file.values), func(a, b string) int {
 		return cmp.Or(len(p.file.values[b])-len(p.file.values[a]), cmp.Compare(a, b))
 	})
 	var out strings.Builder

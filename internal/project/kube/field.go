@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/kube/manifest"
 	"github.com/cluster/cluster/internal/text/lazy"
 )
@@ -106,7 +107,7 @@ func (f field) entries() (items []field) {
 			items = append(items, f.child(n, fmt.Sprintf(".%.100s", n.Key)))
 		}
 	}
-	slices.SortFunc(items, func(a, b field) int { return cmp.Compare(a.key(), b.key()) })
+	lists.Sort(items, func(a, b field) int { return cmp.Compare(a.key(), b.key()) })
 	return items
 }
 

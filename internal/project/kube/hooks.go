@@ -66,7 +66,7 @@ func DueHooks(objects []*Object, pre bool) []*Object {
 	due := lists.Filter(objects, func(o *Object) bool {
 		return o.Applied && slices.ContainsFunc(o.Due, func(p Phase) bool { return p.IsPre() == pre })
 	})
-	slices.SortStableFunc(due, func(a, b *Object) int { return cmp.Or(cmp.Compare(a.Wave(), b.Wave()), cmp.Compare(a.Name, b.Name)) })
+	lists.SortStable(due, func(a, b *Object) int { return cmp.Or(cmp.Compare(a.Wave(), b.Wave()), cmp.Compare(a.Name, b.Name)) })
 	return due
 }
 

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/kube/manifest"
 )
 
@@ -88,7 +89,7 @@ func Merge(stored, applied []*Object, options MergeOptions) Merged {
 	m.Objects = slices.Collect(maps.Values(all))
 	Sort(m.Objects)
 	m.attachRoutes(options)
-	slices.SortFunc(m.Changes, func(a, b Change) int { return a.Object().Compare(b.Object().Ref) })
+	lists.Sort(m.Changes, func(a, b Change) int { return a.Object().Compare(b.Object().Ref) })
 	m.noteExternalData()
 	m.warnOfDiscardedValues(applied)
 	assignJobIDs(m.Objects, stored)

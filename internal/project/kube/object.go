@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/kube/manifest"
 )
 
@@ -209,5 +210,5 @@ func (o *Object) RunsOnce() bool {
 
 // Sort orders objects by their references.
 func Sort(objects []*Object) {
-	slices.SortFunc(objects, func(a, b *Object) int { return a.Compare(b.Ref) })
+	lists.Sort(objects, func(a, b *Object) int { return a.Compare(b.Ref) })
 }

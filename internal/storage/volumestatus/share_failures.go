@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -19,7 +20,7 @@ const maxFailingNodes = 32
 // the caller cannot read.
 func FailingNodes(ctx context.Context, client *api.Client) (nodes []*cluster.Node) {
 	stubs, _, _ := client.Nodes(ctx, api.Query{Stale: true, Filter: `VolumeFailures is not empty and Status == "ready"`})
-	slices.SortFunc(stubs, func(a, b api.NodeListStub) int { return strings.Compare(a.Name, b.Name) })
+	lists.Sort(stubs, func(a, b api.NodeListStub) int { return strings.Compare(a.Name, b.Name) })
 	for _, stub := range stubs[:min(len(stubs), maxFailingNodes)] {
 		if node, _, err := client.Node(ctx, stub.ID, api.Query{Stale: true}); err == nil {
 			nodes = append(nodes, node)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
@@ -44,7 +45,7 @@ func Statuses(sn *state.Snapshot) ([]cluster.CertificateStatus, error) {
 			all = append(all, s)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b cluster.CertificateStatus) int {
+	lists.SortStable(all, func(a, b cluster.CertificateStatus) int {
 		return cmp.Or(slices.Compare(a.Names, b.Names), strings.Compare(a.Source, b.Source), strings.Compare(a.Node, b.Node))
 	})
 	return mergeIdenticalStatuses(all), nil

@@ -6,10 +6,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // DrainMoves predicts where a drain would put each of the node's allocations, also those of batch jobs and
@@ -38,7 +38,7 @@ func DrainMoves(ctx context.Context, in Input, node *cluster.Node) ([]cluster.Mo
 		}
 		moves = append(moves, move)
 	}
-	slices.SortFunc(moves, func(a, b cluster.Move) int {
+	lists.Sort(moves, func(a, b cluster.Move) int {
 		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.JobID, b.JobID), len(a.Name)-len(b.Name), strings.Compare(a.Name, b.Name))
 	})
 	return moves, nil

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
@@ -90,7 +91,7 @@ func (in Input) liveHosts() (all []host) {
 			all = append(all, host{peer.ID, cmp.Or(in.Members[peer.ID].Name, peer.Node, peer.ID.Short())})
 		}
 	}
-	slices.SortFunc(all, func(a, b host) int { return cmp.Or(strings.Compare(a.name, b.name), a.id.Compare(b.id)) })
+	lists.Sort(all, func(a, b host) int { return cmp.Or(strings.Compare(a.name, b.name), a.id.Compare(b.id)) })
 	return all
 }
 

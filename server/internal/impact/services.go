@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/api"
@@ -48,7 +49,7 @@ func runningServices(sn *state.Snapshot) (all []*service) {
 			byGroup[a.TaskGroup].running = append(byGroup[a.TaskGroup].running, a)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *service) int {
+	lists.SortStable(all, func(a, b *service) int {
 		return cmp.Or(strings.Compare(a.job.Namespace, b.job.Namespace), strings.Compare(a.name, b.name))
 	})
 	return all
@@ -75,7 +76,7 @@ func (s *scenario) serviceImpacts() []api.ServiceImpact {
 		all[i] = s.serviceImpact(one)
 	}
 	s.dependencies.markDependents(all)
-	slices.SortStableFunc(all, func(a, b api.ServiceImpact) int {
+	lists.SortStable(all, func(a, b api.ServiceImpact) int {
 		return slices.Index(outcomeOrder, a.Outcome) - slices.Index(outcomeOrder, b.Outcome)
 	})
 	return all

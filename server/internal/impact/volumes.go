@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/policy/containerpolicy"
 	"github.com/cluster/cluster/server/api"
 )
@@ -35,7 +36,7 @@ func (in Input) lostVolumes(h host) (all []api.VolumeImpact) {
 			all = append(all, unmanagedData(a, node)...)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b api.VolumeImpact) int {
+	lists.SortStable(all, func(a, b api.VolumeImpact) int {
 		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 	})
 	return slices.Compact(all)

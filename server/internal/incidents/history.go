@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
@@ -115,13 +116,13 @@ func (h *history) trim(now time.Time) {
 	}
 	var ended []candidate
 	counts := map[[2]string]int{}
-	for _, r := range slices.Backward(slices.SortedFunc(maps.Values(h.records), compareRecords)) {
+	for _, r := range slices.Backward(lists.Sorted(maps.Values(h.records), compareRecords)) {
 		if object := [2]string{r.Namespace, r.Object}; !r.isOpen() {
 			ended = append(ended, candidate{r, counts[object]})
 			counts[object]++
 		}
 	}
-	slices.SortStableFunc(ended, func(a, b candidate) int { return a.newer - b.newer })
+	lists.SortStable(ended, func(a, b candidate) int { return a.newer - b.newer })
 	for _, c := range ended[max(len(ended)-(len(h.records)-maxIncidents), 0):] {
 		delete(h.records, c.ID)
 		h.completeSince = later(h.completeSince, earlier(c.End, now))

@@ -4,11 +4,11 @@ package incidents
 
 import (
 	"maps"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
@@ -37,7 +37,7 @@ func (h history) list(f api.IncidentFilter, now time.Time, mayRead func(api.Inci
 		}
 	}
 	effects := map[string][]record{} // "" has the incidents without a cause
-	for _, r := range slices.SortedFunc(maps.Values(shown), compareRecords) {
+	for _, r := range lists.Sorted(maps.Values(shown), compareRecords) {
 		if cause, isShown := shown[r.CausedBy]; !isShown || cause.CausedBy != "" {
 			r.CausedBy = ""
 		}

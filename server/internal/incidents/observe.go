@@ -8,11 +8,11 @@ import (
 	"encoding/hex"
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
@@ -134,7 +134,7 @@ type occurrence struct {
 
 // merge adds occurrences to the history. One that it already has can only change the end of its incident.
 func (o *observer) merge(all ...occurrence) {
-	slices.SortFunc(all, func(a, b occurrence) int {
+	lists.Sort(all, func(a, b occurrence) int {
 		return cmp.Or(a.Start.Compare(b.Start), strings.Compare(a.series, b.series), a.NodeID.Compare(b.NodeID))
 	})
 	for _, one := range all {

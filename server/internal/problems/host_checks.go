@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/hosthealth"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -69,7 +70,7 @@ func (f *finder) isUp(id cluster.ID) bool {
 // Paths to such a node are expected to fail.
 func (f *finder) findFailedHostChecks() {
 	paths, unheld := map[cluster.NodeFaultKind][]reportedFault{}, map[string][]reportedFault{}
-	for _, id := range slices.SortedFunc(maps.Keys(f.Members), cluster.ID.Compare) {
+	for _, id := range lists.Sorted(maps.Keys(f.Members), cluster.ID.Compare) {
 		m := f.Members[id]
 		if !f.isUp(id) && f.downProblem(id) == "" {
 			continue

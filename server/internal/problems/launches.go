@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/diagnosis"
 )
@@ -27,7 +28,7 @@ func (f *finder) findLaunchProblems(job *cluster.Job) {
 	if job.IsPeriodic() && !job.Periodic.Enabled {
 		return
 	}
-	launches := slices.SortedFunc(f.Snapshot.Launched(job.Namespace, job.ID), func(a, b *cluster.Job) int { return cmp.Compare(b.CreateIndex, a.CreateIndex) })
+	launches := lists.Sorted(f.Snapshot.Launched(job.Namespace, job.ID), func(a, b *cluster.Job) int { return cmp.Compare(b.CreateIndex, a.CreateIndex) })
 	f.findFailedLaunch(job, launches)
 	if !job.IsPeriodic() {
 		return

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/internal/routes"
@@ -94,7 +95,7 @@ func (f *finder) findFailingChannels() {
 // sortByCause puts each problem directly before those that it caused. A problem that caused a
 // critical one is critical itself.
 func sortByCause(all []api.Problem) []api.Problem {
-	slices.SortFunc(all, compare)
+	lists.Sort(all, compare)
 	caused, exists := map[string][]api.Problem{}, map[string]bool{}
 	for _, p := range all {
 		exists[p.ID] = true
@@ -113,7 +114,7 @@ func sortByCause(all []api.Problem) []api.Problem {
 			roots[i].Severity = api.SeverityCritical
 		}
 	}
-	slices.SortFunc(roots, compare)
+	lists.Sort(roots, compare)
 	sorted := make([]api.Problem, 0, len(all))
 	for _, p := range roots {
 		sorted = append(append(sorted, p), caused[p.ID]...)

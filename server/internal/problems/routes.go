@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
@@ -53,7 +54,7 @@ func RefusedRoutes(sn *state.Snapshot, members map[cluster.ID]cluster.Member) []
 // connections. A report about an allocation that no longer runs on that node is outdated.
 func (f *finder) findRefusedRoutes() {
 	byGroup := map[string][]reportedFault{}
-	for _, node := range slices.SortedFunc(maps.Keys(f.Members), cluster.ID.Compare) {
+	for _, node := range lists.Sorted(maps.Keys(f.Members), cluster.ID.Compare) {
 		for _, fault := range f.Members[node].Faults {
 			if a := f.Snapshot.Alloc(fault.Alloc); fault.Kind == cluster.FaultBackend && isServing(a) && a.NodeID == node {
 				key := jobKey(a.Job) + "/" + a.TaskGroup

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/project/syncjob"
@@ -81,7 +82,7 @@ func NewProtection(sn *state.Snapshot, open vars.Open, namespace string, caller 
 func (p *Protection) addOptInProject(one *Project, open vars.Open) error {
 	found := optInProject{Project: one, reason: fmt.Sprintf("project %q, which has the opt-in %s", one.Name, one.Settings.Allow[0])}
 	deployed := map[string]api.ProjectJobVersion{} // by the last sync, or since: the caller can add revisions
-	revisions := slices.SortedFunc(slices.Values(ReadHistory(p.sn, one.Key).Revisions), func(a, b Revision) int { return cmp.Compare(b.Number, a.Number) })
+	revisions := lists.Sorted(slices.Values(ReadHistory(p.sn, one.Key).Revisions), func(a, b Revision) int { return cmp.Compare(b.Number, a.Number) })
 	for _, r := range revisions {
 		if maps.Copy(deployed, r.Jobs); r.Source != api.SourceCLI && r.RollbackTo == 0 {
 			break

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
@@ -225,7 +226,7 @@ func (e *Edit) Swaps() (swaps []state.MetaSwap) {
 	if name := recordKey(e.Key); len(swaps) > 0 && bytes.Equal(e.sn.Meta(name), values[name]) && values[name] != nil {
 		swaps = append(swaps, state.MetaSwap{Key: name, Old: values[name], New: values[name]}) // only as a condition
 	}
-	slices.SortFunc(swaps, func(a, b state.MetaSwap) int { return strings.Compare(a.Key, b.Key) })
+	lists.Sort(swaps, func(a, b state.MetaSwap) int { return strings.Compare(a.Key, b.Key) })
 	return swaps
 }
 

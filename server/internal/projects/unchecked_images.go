@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects/imageupdate"
@@ -48,7 +49,7 @@ func uncheckedImages(sn *state.Snapshot, open vars.Open, jobs []*cluster.Job, im
 			add(u)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b api.UncheckedImage) int { return strings.Compare(a.Image, b.Image) })
+	lists.SortStable(all, func(a, b api.UncheckedImage) int { return strings.Compare(a.Image, b.Image) })
 	return all
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/internal/text/routeurl"
@@ -37,7 +38,7 @@ func (v View) List(namespace string) []api.ProjectSummary {
 		}
 	}
 	all := []api.ProjectSummary{}
-	for _, key := range slices.SortedFunc(maps.Keys(jobs), func(a, b Key) int {
+	for _, key := range lists.Sorted(maps.Keys(jobs), func(a, b Key) int {
 		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 	}) {
 		if p := Read(v.Snapshot, key); len(jobs[key]) > 0 || p != nil && p.Settings != nil {
@@ -223,7 +224,7 @@ func (v View) volumes(key Key, jobs []*cluster.Job) []api.ProjectVolume {
 			all = append(all, row)
 		}
 	}
-	slices.SortFunc(all, func(a, b api.ProjectVolume) int { return strings.Compare(a.Name, b.Name) })
+	lists.Sort(all, func(a, b api.ProjectVolume) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -121,7 +122,7 @@ func Overlaps(declared []Declaration) (all []Overlap) {
 }
 
 func sortedProjects(all []api.ProjectName) []api.ProjectName {
-	slices.SortFunc(all, func(a, b api.ProjectName) int {
+	lists.Sort(all, func(a, b api.ProjectName) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	return slices.Compact(all)

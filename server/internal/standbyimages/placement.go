@@ -20,6 +20,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
@@ -226,7 +227,7 @@ func (v *View) rank(a *cluster.Allocation, count int, usable func(*cluster.Node)
 	for _, n := range v.nodes {
 		if (len(best) < count || weight(n.ID) < weight(best[count-1])) && usable(n) {
 			best = append(best, n.ID)
-			slices.SortFunc(best, func(x, y cluster.ID) int { return cmp.Compare(weight(x), weight(y)) })
+			lists.Sort(best, func(x, y cluster.ID) int { return cmp.Compare(weight(x), weight(y)) })
 			best = best[:min(len(best), count)]
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -81,7 +82,7 @@ func (v *View) holders(allocs []*cluster.Allocation, except cluster.ID) (all []c
 			}
 		}
 	}
-	slices.SortStableFunc(allocs, func(a, b *cluster.Allocation) int { return cmp.Compare(b.CreateIndex, a.CreateIndex) })
+	lists.SortStable(allocs, func(a, b *cluster.Allocation) int { return cmp.Compare(b.CreateIndex, a.CreateIndex) })
 	addNodesOf(func(a *cluster.Allocation) bool { return a.ClientStatus == cluster.ClientRunning })
 	couldRun := v.couldRun(allocs[0])
 	all = append(all, v.rank(allocs[0], maxHoldersPerKind, func(n *cluster.Node) bool {

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
@@ -214,7 +215,7 @@ func (u *usage) unusedImages() (unused []*cluster.PushedImage) {
 	unused = slices.DeleteFunc(unused, func(base *cluster.PushedImage) bool {
 		return !u.built[base.Name] && slices.ContainsFunc(used, func(image *cluster.PushedImage) bool { return isBuiltOn(image, base) })
 	})
-	slices.SortStableFunc(unused, func(a, b *cluster.PushedImage) int { return cmp.Compare(a.PushTime, b.PushTime) })
+	lists.SortStable(unused, func(a, b *cluster.PushedImage) int { return cmp.Compare(a.PushTime, b.PushTime) })
 	return unused
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/internal/timeutil/hostclock"
 	"github.com/cluster/cluster/server/api"
@@ -133,6 +134,6 @@ func listBackups(dir string) (times []time.Time, err error) {
 			times = append(times, at)
 		}
 	}
-	slices.SortFunc(times, time.Time.Compare)
+	lists.Sort(times, time.Time.Compare)
 	return times, err
 }

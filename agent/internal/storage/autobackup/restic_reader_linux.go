@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/filetree"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -82,7 +83,7 @@ func (r resticReader) list(ctx context.Context, req api.ArchiveRequest) ([]store
 	if len(all) == 0 {
 		return nil, cmp.Or(errs...)
 	}
-	slices.SortFunc(all, func(a, b storedSnapshot) int { return b.At.Compare(a.At) })
+	lists.Sort(all, func(a, b storedSnapshot) int { return b.At.Compare(a.At) })
 	// A damaged predecessor must not hide the later backups.
 	return all, cmp.Or(append(errs[len(ids)-len(req.Replacements):], errs[0])...)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // resticWriter implements backupWriter. It lists each repository once, because every run of restic takes
@@ -70,7 +71,7 @@ func (w *resticWriter) List(ctx context.Context, keep func(archive.Backup) bool)
 			}
 		}
 	}
-	slices.SortStableFunc(backups, func(a, b archive.Backup) int { return a.At.Compare(b.At) })
+	lists.SortStable(backups, func(a, b archive.Backup) int { return a.At.Compare(b.At) })
 	return backups, nil
 }
 

@@ -5,11 +5,11 @@ package autobackup
 import (
 	"bytes"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Status is the state of the scheduled backups of one volume, or of the cluster state.
@@ -47,7 +47,7 @@ func (t *Tracker) Statuses() []Status {
 			all[cluster.ID{}] = policy
 		}
 	}
-	return slices.SortedFunc(maps.Values(all), func(a, b Status) int { return bytes.Compare(a.Volume[:], b.Volume[:]) })
+	return lists.Sorted(maps.Values(all), func(a, b Status) int { return bytes.Compare(a.Volume[:], b.Volume[:]) })
 }
 
 func (t *Tracker) setSnapshotPolicy(s Status) {

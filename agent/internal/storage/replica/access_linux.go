@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/storage/drbd"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // access is who may use a replica's file system.
@@ -115,7 +116,7 @@ func (m *Manager) Mounted() (all []cluster.Volume) {
 			all = append(all, cluster.Volume{ID: c.volumeID, HostPath: drbd.MountPoint(c.volumeID)})
 		}
 	}
-	slices.SortFunc(all, func(a, b cluster.Volume) int { return a.ID.Compare(b.ID) })
+	lists.Sort(all, func(a, b cluster.Volume) int { return a.ID.Compare(b.ID) })
 	return all
 }
 
@@ -152,7 +153,7 @@ func (m *Manager) Copies() (all []cluster.Volume) {
 			all = append(all, v)
 		}
 	}
-	slices.SortFunc(all, func(a, b cluster.Volume) int { return cmp.Compare(a.ModifyIndex, b.ModifyIndex) })
+	lists.Sort(all, func(a, b cluster.Volume) int { return cmp.Compare(a.ModifyIndex, b.ModifyIndex) })
 	return all
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/storage/resticspec"
 	"github.com/cluster/cluster/server/api"
 )
@@ -62,7 +63,7 @@ func (r *Repository) register(ctx context.Context) error {
 // It does not use r itself.
 func (r *Repository) FindVolumes(ctx context.Context, namespace, name string) (found []api.ResticVolume, err error) {
 	l, err := r.index().List(ctx)
-	slices.SortStableFunc(l.Snapshots, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
+	lists.SortStable(l.Snapshots, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
 	for _, s := range l.Snapshots {
 		id, invalid := cluster.ParseID(s.tag(tagVolume))
 		repeated := slices.ContainsFunc(found, func(v api.ResticVolume) bool { return v.ID == id })

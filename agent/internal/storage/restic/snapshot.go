@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/treecopy"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Snapshot is an element of the output of `restic snapshots --json`.
@@ -92,7 +93,7 @@ func (s Snapshot) isLeftover() bool { return s.tag(tagFiles) != "" && !s.IsBacku
 // seconds, so it returns only the last of those in one second.
 func Backups(all []Snapshot) []Snapshot {
 	backups := slices.DeleteFunc(slices.Clone(all), func(s Snapshot) bool { return !s.IsBackup() })
-	slices.SortFunc(backups, func(a, b Snapshot) int {
+	lists.Sort(backups, func(a, b Snapshot) int {
 		return cmp.Or(a.Time.Compare(b.Time), b.Summary.Start.Compare(a.Summary.Start))
 	})
 	return slices.CompactFunc(backups, func(a, b Snapshot) bool { return a.Time.Equal(b.Time) })

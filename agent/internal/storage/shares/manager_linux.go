@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -242,7 +243,7 @@ func (m *Manager) Volumes() (all []cluster.Volume) {
 			all = append(all, c.describeLocked())
 		}
 	}
-	slices.SortFunc(all, func(a, b cluster.Volume) int { return strings.Compare(a.Name, b.Name) })
+	lists.Sort(all, func(a, b cluster.Volume) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
 
@@ -269,7 +270,7 @@ func (m *Manager) Failures() (all []cluster.VolumeFailure) {
 			all = append(all, cluster.VolumeFailure{ID: v.ID, Namespace: v.Namespace, Name: v.Name, DiskFailure: *failure})
 		}
 	}
-	slices.SortFunc(all, func(a, b cluster.VolumeFailure) int { return a.ID.Compare(b.ID) })
+	lists.Sort(all, func(a, b cluster.VolumeFailure) int { return a.ID.Compare(b.ID) })
 	return all
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 var mountFlags = map[string]uintptr{"ro": unix.MS_RDONLY, "nosuid": unix.MS_NOSUID, "nodev": unix.MS_NODEV, "noexec": unix.MS_NOEXEC,
@@ -71,7 +72,7 @@ func (r *request) mount(ctx context.Context) error {
 	if err := os.MkdirAll(r.MountPoint, 0o700); err != nil {
 		return err
 	}
-	slices.SortStableFunc(addresses, func(a, b netip.Addr) int { return a.Unmap().BitLen() - b.Unmap().BitLen() })
+	lists.SortStable(addresses, func(a, b netip.Addr) int { return a.Unmap().BitLen() - b.Unmap().BitLen() })
 	_, noStatd := os.Stat("/run/rpc.statd.pid")
 	var failure error
 	for _, address := range addresses {

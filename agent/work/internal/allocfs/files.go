@@ -9,11 +9,11 @@ import (
 	"net/http"
 	"os"
 	"path"
-	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/logindex"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Tree gives the file API read access to an allocation directory. Tasks write there, so its
@@ -190,7 +190,7 @@ func (t Tree) List(name string) ([]cluster.FileEntry, error) {
 		}
 		all = append(all, fileEntry(resolvedPath{dir: dir, base: base, path: path.Join(found.path, base), info: info}))
 	}
-	slices.SortFunc(all, func(a, b cluster.FileEntry) int { return cmp.Compare(a.Name, b.Name) })
+	lists.Sort(all, func(a, b cluster.FileEntry) int { return cmp.Compare(a.Name, b.Name) })
 	return all, nil
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // The entries in the directory of a volume, which is named after its ID.
@@ -78,7 +79,7 @@ func Open(config Config) (s *Store, problems []error) {
 		v.ID, v.HostPath = id, filepath.Join(s.dir(id), dataDir)
 		s.volumes = append(s.volumes, v)
 	}
-	slices.SortStableFunc(s.volumes, func(a, b *volume) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	lists.SortStable(s.volumes, func(a, b *volume) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	s.publish()
 	return s, problems
 }

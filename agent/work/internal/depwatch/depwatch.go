@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
@@ -205,7 +206,7 @@ func (w *Watcher) buildQuery(interrupt func()) (subs []*Subscription, generation
 			subs = append(subs, sub)
 		}
 	}
-	slices.SortFunc(subs, func(a, b *Subscription) int {
+	lists.Sort(subs, func(a, b *Subscription) int {
 		if order := a.alloc.Compare(b.alloc); order != 0 {
 			return order
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Access tells whether a directory is meant to be writable.
@@ -192,7 +193,7 @@ func (m *Monitor) check(device *deviceState, dirs []*dirState) {
 		device.advancedAt = m.tick
 		return err
 	}
-	slices.SortStableFunc(dirs, func(a, b *dirState) int { // read-only ones first; see observeLocked
+	lists.SortStable(dirs, func(a, b *dirState) int { // read-only ones first; see observeLocked
 		return cmp.Compare(b.Access, a.Access)
 	})
 	for _, d := range dirs {

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Device fingerprinting reads /sys, and /proc for NVIDIA GPUs, whose driver reports nothing in
@@ -32,7 +33,7 @@ func FindDevices(root string) []cluster.Device {
 	var all []cluster.Device
 	for _, name := range slices.Sorted(maps.Keys(found)) {
 		d := found[name]
-		slices.SortFunc(d.Instances, func(a, b cluster.DeviceInstance) int { return cmp.Compare(a.ID, b.ID) })
+		lists.Sort(d.Instances, func(a, b cluster.DeviceInstance) int { return cmp.Compare(a.ID, b.ID) })
 		all = append(all, *d)
 	}
 	return all

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // interfaceAddr is an IP address of one of the host's network interfaces.
@@ -60,7 +61,7 @@ func addressList(addrs []interfaceAddr) string {
 			all = append(all, addr.address)
 		}
 	}
-	slices.SortFunc(all, netip.Addr.Compare)
+	lists.Sort(all, netip.Addr.Compare)
 	var texts []string
 	for _, address := range all[:min(len(all), maxAddresses)] {
 		texts = append(texts, address.String())
@@ -89,7 +90,7 @@ func interfaceList(interfaces []net.Interface) string {
 // host currently has no address.
 func hostNetworks(configured []cluster.HostNetwork, addrs []interfaceAddr) []cluster.NodeNetwork {
 	addrs = slices.Clone(addrs)
-	slices.SortStableFunc(addrs, func(a, b interfaceAddr) int { return cmp.Compare(a.address.BitLen(), b.address.BitLen()) })
+	lists.SortStable(addrs, func(a, b interfaceAddr) int { return cmp.Compare(a.address.BitLen(), b.address.BitLen()) })
 	var all []cluster.NodeNetwork
 	for _, network := range configured {
 		within, err := netip.ParsePrefix(network.CIDR)

@@ -8,13 +8,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/policy/backupaction"
 	"github.com/cluster/cluster/internal/timeutil"
 )
@@ -102,7 +102,7 @@ func (m *Manager) InterruptedRestores() (ids []cluster.ID) {
 			ids = append(ids, v.ID)
 		}
 	}
-	slices.SortFunc(ids, cluster.ID.Compare)
+	lists.Sort(ids, cluster.ID.Compare)
 	return ids
 }
 

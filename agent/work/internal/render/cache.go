@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // The answers to a task's lookups are cached in two files, so that it can restart without a server.
@@ -45,7 +46,7 @@ func SaveLookups(d allocfs.Dir, task string, k *Result) error {
 			all = append(all, cachedLookup{q, found})
 		}
 	}
-	slices.SortFunc(all, func(a, b cachedLookup) int {
+	lists.Sort(all, func(a, b cachedLookup) int {
 		return cmp.Or(strings.Compare(string(a.Lookup.Kind), string(b.Lookup.Kind)), strings.Compare(a.Lookup.Namespace, b.Lookup.Namespace), strings.Compare(a.Lookup.Name, b.Lookup.Name))
 	})
 	text, err := json.Marshal(all)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -42,7 +43,7 @@ func ClusterNodes(view *api.ClusterView, members []api.Trusted, registered []api
 		n.Name = cmp.Or(n.Name, id.Short())
 		byID[id] = n
 	}
-	return slices.SortedFunc(maps.Values(byID), func(a, b ClusterNode) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
+	return lists.Sorted(maps.Values(byID), func(a, b ClusterNode) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
 }
 
 // NodeOrServer is like [NodeID], but also finds a server that has no client.

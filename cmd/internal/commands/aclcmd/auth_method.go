@@ -5,7 +5,6 @@ package aclcmd
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/specfile"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -36,7 +36,7 @@ func showMethod(c *cli.Context, m *cluster.ACLAuthMethod) error {
 			pairs = append(pairs, cli.Pair{Key: name, Value: text})
 		}
 	}
-	slices.SortFunc(pairs, func(a, b cli.Pair) int { return strings.Compare(a.Key, b.Key) })
+	lists.Sort(pairs, func(a, b cli.Pair) int { return strings.Compare(a.Key, b.Key) })
 	c.Out.Heading("Auth Method Config")
 	c.Out.Pairs(pairs)
 	return nil

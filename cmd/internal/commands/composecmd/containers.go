@@ -8,6 +8,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/rollout"
@@ -84,7 +85,7 @@ func (p *composeProject) runningReplicas(service string, oneOffs bool) ([]replic
 	if len(all) == 0 {
 		return nil, cluster.Errorf(cluster.CodeNotFound, "service %q has no such running container: see `cluster compose ps -a`", service)
 	}
-	slices.SortStableFunc(all, func(a, b replica) int { return cmp.Compare(a.alloc.DesiredStatus, b.alloc.DesiredStatus) })
+	lists.SortStable(all, func(a, b replica) int { return cmp.Compare(a.alloc.DesiredStatus, b.alloc.DesiredStatus) })
 	return all, nil
 }
 

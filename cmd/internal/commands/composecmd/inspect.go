@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
@@ -198,7 +199,7 @@ func listVolumes(c *cli.Context) error {
 			rows = append(rows, volumeRow{cmp.Or(v.StorageClass(), "share"), v.Name, v.ID})
 		}
 	}
-	slices.SortFunc(rows, func(a, b volumeRow) int { return cmp.Compare(a.Name, b.Name) })
+	lists.Sort(rows, func(a, b volumeRow) int { return cmp.Compare(a.Name, b.Name) })
 	if c.Bool("quiet") {
 		printDistinct(c, rows, func(r volumeRow) string { return r.Name })
 		return nil

@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -89,7 +90,7 @@ func nodesToCheck(c *cli.Context, client *api.Client) ([]api.NodeListStub, error
 			chosen = append(chosen, n)
 		}
 	}
-	slices.SortFunc(chosen, func(a, b api.NodeListStub) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
+	lists.Sort(chosen, func(a, b api.NodeListStub) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
 	if len(chosen) == 0 {
 		return nil, cluster.Errorf(cluster.CodeNotFound, "check network: no node is up")
 	}

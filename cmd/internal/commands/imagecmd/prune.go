@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -84,7 +85,7 @@ func onImageNodes(c *cli.Context, client *api.Client, request func(*imageNodeOut
 		}
 		nodes = slices.DeleteFunc(nodes, func(n api.NodeListStub) bool { return n.ID != id })
 	}
-	slices.SortFunc(nodes, func(a, b api.NodeListStub) int { return strings.Compare(a.Name, b.Name) })
+	lists.Sort(nodes, func(a, b api.NodeListStub) int { return strings.Compare(a.Name, b.Name) })
 	results := make([]imageNodeOutput, len(nodes))
 	var group errgroup.Group
 	group.SetLimit(maxParallelImageNodes)

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -56,7 +57,7 @@ func showIngress(c *cli.Context, client *api.Client) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	slices.SortFunc(all, func(a, b ingressNode) int {
+	lists.Sort(all, func(a, b ingressNode) int {
 		return cmp.Or(strings.Compare(a.NodeName, b.NodeName), a.NodeID.Compare(b.NodeID))
 	})
 	if c.WantsStructured() {
@@ -149,7 +150,7 @@ func routeLabel(routes []route.RouterState, r route.RouterState) string {
 // routes.
 func printBackends(o *cli.Output, routes []route.RouterState) {
 	rows := [][]string{{"Service", "Backend", "Address", "Requests", "Errors", "Active", "Last Error"}}
-	routes = slices.SortedStableFunc(slices.Values(routes), func(a, b route.RouterState) int { return strings.Compare(a.Service, b.Service) })
+	routes = lists.SortedStable(slices.Values(routes), func(a, b route.RouterState) int { return strings.Compare(a.Service, b.Service) })
 	for _, r := range slices.CompactFunc(routes, func(a, b route.RouterState) bool { return a.Service == b.Service }) {
 		for _, e := range r.Endpoints {
 			rows = append(rows, []string{termfmt.Printable(r.Service), fmt.Sprintf("%.8s", e.ID), e.Address, fmt.Sprint(e.Total), fmt.Sprint(e.Errors), fmt.Sprint(e.Open), cmp.Or(termfmt.Printable(e.Trouble), "<none>")})

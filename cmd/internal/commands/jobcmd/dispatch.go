@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -175,7 +176,7 @@ func showParentJob(c *cli.Context, client *api.Client, job *cluster.Job) error {
 		return err
 	}
 	list = slices.DeleteFunc(list, func(j api.JobListStub) bool { return j.ParentID != job.ID })
-	slices.SortStableFunc(list, func(a, b api.JobListStub) int { return cmp.Compare(b.SubmitTime, a.SubmitTime) })
+	lists.SortStable(list, func(a, b api.JobListStub) int { return cmp.Compare(b.SubmitTime, a.SubmitTime) })
 	title := "Previously Launched Jobs"
 	if job.IsParameterized() {
 		title = "Dispatched Jobs"

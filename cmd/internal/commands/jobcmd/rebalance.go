@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
@@ -135,7 +136,7 @@ func rebalanceJob(c *cli.Context, client *api.Client, key cluster.JobKey) (healt
 // reportMoves prints the progress of replacements created after the index since, and reports
 // whether none is unhealthy so far. reported has the last message for each allocation.
 func reportMoves(c *cli.Context, allocs []api.AllocListStub, since uint64, reported map[cluster.ID]string) bool {
-	slices.SortStableFunc(allocs, func(a, b api.AllocListStub) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
+	lists.SortStable(allocs, func(a, b api.AllocListStub) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
 	nodes := map[cluster.ID]string{}
 	for _, a := range allocs {
 		nodes[a.ID] = a.NodeName

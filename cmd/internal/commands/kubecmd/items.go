@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
@@ -187,6 +188,6 @@ func (s *session) claimItems(namespace string, stored []*kube.Object, f filter) 
 			add(o.Ref, o, api.VolumeStub{})
 		}
 	}
-	slices.SortFunc(all, func(a, b item) int { return a.Compare(b.Ref) })
+	lists.Sort(all, func(a, b item) int { return a.Compare(b.Ref) })
 	return all, nil
 }

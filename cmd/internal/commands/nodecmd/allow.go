@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/policy/containerpolicy"
 	"github.com/cluster/cluster/server/api"
 )
@@ -100,7 +101,7 @@ func containerNodes(c *cli.Context, client *api.Client) (nodes []*cluster.Node, 
 			nodes = append(nodes, n)
 		}
 	}
-	slices.SortStableFunc(nodes, func(a, b *cluster.Node) int { return strings.Compare(a.Name, b.Name) })
+	lists.SortStable(nodes, func(a, b *cluster.Node) int { return strings.Compare(a.Name, b.Name) })
 	return nodes, nil
 }
 

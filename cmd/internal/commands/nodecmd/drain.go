@@ -280,7 +280,7 @@ func (m *drainMonitor) refresh(ctx context.Context, client *api.Client) error {
 	if m.allocs, _, err = client.NodeAllocations(ctx, m.id, api.Query{}); err != nil {
 		return err
 	}
-	slices.SortStableFunc(m.allocs, func(a, b *cluster.Allocation) int { return int(a.CreateIndex) - int(b.CreateIndex) })
+	lists.SortStable(m.allocs, func(a, b *cluster.Allocation) int { return int(a.CreateIndex) - int(b.CreateIndex) })
 	return nil
 }
 

@@ -5,13 +5,13 @@ package operatorcmd
 import (
 	"cmp"
 	"errors"
-	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -47,7 +47,7 @@ func memberRows(members *api.Members, view *api.ClusterView, verbose bool) [][]s
 		servers[s.ID.String()] = s
 	}
 	voters := view.Voters()
-	slices.SortStableFunc(members.Members, func(a, b api.Member) int { return strings.Compare(a.Name, b.Name) })
+	lists.SortStable(members.Members, func(a, b api.Member) int { return strings.Compare(a.Name, b.Name) })
 	for _, m := range members.Members {
 		id := m.Tags["id"]
 		s := servers[id]
@@ -78,7 +78,7 @@ func raftPeers(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			slices.SortFunc(list.Servers, func(a, b api.RaftServer) int { return strings.Compare(a.Node, b.Node) })
+			lists.Sort(list.Servers, func(a, b api.RaftServer) int { return strings.Compare(a.Node, b.Node) })
 			rows := [][]string{{"Node", "ID", "Address", "State", "Voter", "RaftProtocol"}}
 			for _, s := range list.Servers {
 				state := "follower"

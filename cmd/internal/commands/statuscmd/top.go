@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -186,7 +187,7 @@ func (s *usageSampler) sample(ctx context.Context) ([]taskUsage, error) {
 	}
 	wg.Wait()
 	s.previous = now
-	slices.SortFunc(all, func(a, b taskUsage) int {
+	lists.Sort(all, func(a, b taskUsage) int {
 		return cmp.Or(s.order(a, b), display.CompareAllocNames(a.Name, b.Name), cmp.Compare(a.Task, b.Task), a.Allocation.Compare(b.Allocation))
 	})
 	return all, ctx.Err()

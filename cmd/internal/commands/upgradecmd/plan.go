@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/binaries"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -59,7 +60,7 @@ func orderTargets(view *api.ClusterView, nodes []api.NodeListStub) (alive []upgr
 		}
 	}
 	rank := map[string]int{"server": 0, "leader": 1, "client": 2}
-	slices.SortStableFunc(alive, func(a, b upgradeTarget) int {
+	lists.SortStable(alive, func(a, b upgradeTarget) int {
 		return cmp.Or(cmp.Compare(rank[a.role()], rank[b.role()]), cmp.Compare(a.Name, b.Name), a.ID.Compare(b.ID))
 	})
 	slices.Sort(lost)

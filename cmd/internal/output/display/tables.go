@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -89,7 +90,7 @@ func PrintEvaluations(o *cli.Output, list []*cluster.Evaluation, verbose bool) {
 // nil if they were not queried.
 func PrintAllocations(o *cli.Output, list []api.AllocListStub, failing map[cluster.ID][]cluster.CheckStatus, verbose bool) {
 	rows := [][]string{{"ID", "Node ID", "Node Name", "Task Group", "Version", "Desired", "Status", "Created", "Modified"}}
-	slices.SortStableFunc(list, func(a, b api.AllocListStub) int { return int(b.CreateIndex) - int(a.CreateIndex) })
+	lists.SortStable(list, func(a, b api.AllocListStub) int { return int(b.CreateIndex) - int(a.CreateIndex) })
 	for _, a := range list {
 		rows = append(rows, []string{termfmt.ID(a.ID, verbose), termfmt.ID(a.NodeID, verbose), a.NodeName, a.TaskGroup,
 			strconv.FormatUint(a.JobVersion, 10), a.DesiredStatus.String(), WithDetail(a.ClientStatus.String(), AllocStatusDetail(a, len(failing[a.ID]) > 0)),

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
@@ -406,7 +407,7 @@ func (s *State) displayAllocs() []api.AllocListStub {
 		}
 		return 2
 	}
-	slices.SortStableFunc(list, func(a, b api.AllocListStub) int {
+	lists.SortStable(list, func(a, b api.AllocListStub) int {
 		if d := rank(a) - rank(b); d != 0 {
 			return d
 		}

@@ -208,7 +208,7 @@ func jsonSize(value any) int {
 // diffs and unchanged objects go first.
 func fit(report api.ProjectRunReportRequest) api.ProjectRunReportRequest {
 	detail := &report.Detail
-	slices.SortStableFunc(detail.Problems, func(a, b api.SourceProblem) int { return lists.CompareBool(b.Fatal, a.Fatal) })
+	lists.SortStable(detail.Problems, func(a, b api.SourceProblem) int { return lists.CompareBool(b.Fatal, a.Fatal) })
 	detail.Problems, report.OutOfSync = firstWithin(detail.Problems, maxProblemBytes), firstWithin(report.OutOfSync, maxSentenceBytes)
 	report.Reverted, report.Kept = firstWithin(report.Reverted, maxSentenceBytes), firstWithin(report.Kept, maxSentenceBytes)
 	report.Confirmations, report.Undeployed = firstWithin(report.Confirmations, 2*maxSentenceBytes), firstWithin(report.Undeployed, maxLineBytes)
@@ -220,7 +220,7 @@ func fit(report api.ProjectRunReportRequest) api.ProjectRunReportRequest {
 	for i, step := range detail.Plan {
 		sizes[i], order[i] = jsonSize(step.Diff), i
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return sizes[b] - sizes[a] })
+	lists.SortStable(order, func(a, b int) int { return sizes[b] - sizes[a] })
 	for _, i := range order {
 		if step := &detail.Plan[i]; excess > 0 && step.Diff != nil {
 			before := jsonSize(step)

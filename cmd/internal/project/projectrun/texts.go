@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/internal/text/lazy"
@@ -48,7 +49,7 @@ func newCleaner(root string, values map[string]string, public string) cleaner {
 	}
 	hide(values)
 	var pairs []string
-	for _, text := range slices.SortedFunc(maps.Keys(names), func(a, b string) int { return cmp.Or(len(b)-len(a), cmp.Compare(a, b)) }) {
+	for _, text := range lists.Sorted(maps.Keys(names), func(a, b string) int { return cmp.Or(len(b)-len(a), cmp.Compare(a, b)) }) {
 		pairs = append(pairs, text, "${"+names[text]+"}")
 	}
 	return cleaner{root, strings.NewReplacer(pairs...)}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/server/api"
@@ -82,7 +83,7 @@ func chooseBatches(objects []*kube.Object, affected []string, jobs map[string]ap
 			workloads[i].Objects = append(workloads[i].Objects, o)
 		}
 	}
-	slices.SortFunc(workloads, func(a, b *Batch) int { return cmp.Or(cmp.Compare(a.Wave, b.Wave), cmp.Compare(a.Project, b.Project)) })
+	lists.Sort(workloads, func(a, b *Batch) int { return cmp.Or(cmp.Compare(a.Wave, b.Wave), cmp.Compare(a.Project, b.Project)) })
 	batches = append(batches, workloads...)
 	addHooks(PostHooks)
 	return batches

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/deploy"
 )
 
@@ -21,7 +22,7 @@ func (p *Plan) changedNamespaces() []*Namespace {
 	changed := slices.DeleteFunc(slices.Clone(p.Namespaces), func(n *Namespace) bool {
 		return n.Missing || len(n.Changes)+len(n.Batches)+len(n.Removals) == 0
 	})
-	slices.SortFunc(changed, func(a, b *Namespace) int { return strings.Compare(a.Name, b.Name) })
+	lists.Sort(changed, func(a, b *Namespace) int { return strings.Compare(a.Name, b.Name) })
 	return changed
 }
 

@@ -14,6 +14,7 @@ import (
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/server/api"
@@ -57,7 +58,7 @@ func (s *Store) revisions(ctx context.Context, project string) (*revisions, erro
 			h.all = append(h.all, revision{path.Base(path.Dir(v.Path)), since, v.ModifyIndex})
 		}
 	}
-	slices.SortFunc(h.all, func(a, b revision) int { return cmp.Compare(a.until, b.until) })
+	lists.Sort(h.all, func(a, b revision) int { return cmp.Compare(a.until, b.until) })
 	return h, nil
 }
 

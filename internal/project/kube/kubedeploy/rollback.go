@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
@@ -160,7 +161,7 @@ func (p *rollbackPlanner) restoreWorkload(ctx context.Context, id string) error 
 func (p *rollbackPlanner) restoreConfigMaps(ctx context.Context) error {
 	result := p.n.source.Run(project.Record{})
 	users := result.Users
-	for _, ref := range slices.SortedFunc(maps.Keys(users), kube.Ref.Compare) {
+	for _, ref := range lists.Sorted(maps.Keys(users), kube.Ref.Compare) {
 		i := slices.IndexFunc(users[ref], func(id string) bool { return p.indexes[id] != 0 })
 		current := p.n.object(ref)
 		if ref.Kind != kube.ConfigMap || i < 0 || len(result.RouteUsers[ref]) > 0 || current != nil && (p.TemplateOnly || current.Project != p.Project) {

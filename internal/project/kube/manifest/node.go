@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Type is the type of a Node.
@@ -122,7 +124,7 @@ func (n *Node) appendJSON(out []byte) []byte {
 	}
 	items, brackets := n.Items, "[]"
 	if n.Type == Map {
-		items, brackets = slices.SortedFunc(slices.Values(items), func(a, b *Node) int { return strings.Compare(a.Key, b.Key) }), "{}"
+		items, brackets = lists.Sorted(slices.Values(items), func(a, b *Node) int { return strings.Compare(a.Key, b.Key) }), "{}"
 	}
 	out = append(out, brackets[0])
 	for i, item := range items {

@@ -137,7 +137,7 @@ func (s *step) allNodes() (all []cluster.ID) {
 		}
 	}
 	leads := func(id cluster.ID) bool { return s.server(id) != nil && s.server(id).Leader }
-	slices.SortFunc(all, func(a, b cluster.ID) int {
+	lists.Sort(all, func(a, b cluster.ID) int {
 		return cmp.Or(lists.CompareBool(leads(a), leads(b)), strings.Compare(s.nodeName(a), s.nodeName(b)), a.Compare(b))
 	})
 	return slices.DeleteFunc(all, func(id cluster.ID) bool { return s.removed(id) || s.members[id].Left })

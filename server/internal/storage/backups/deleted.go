@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
@@ -43,7 +44,7 @@ func readDeleted(sn *state.Snapshot, prefix string) (all []DeletedVolume) {
 			all = append(all, d)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b DeletedVolume) int { return cmp.Compare(b.DeleteTime, a.DeleteTime) })
+	lists.SortStable(all, func(a, b DeletedVolume) int { return cmp.Compare(b.DeleteTime, a.DeleteTime) })
 	return all
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/policy/balance"
 	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/state"
@@ -179,7 +180,7 @@ func (s *Set) rankNodes(in inventory, counts balance.VolumeCounts, preferred ...
 	if slices.ContainsFunc(s.Volumes, func(v *cluster.Volume) bool { return s.sn.SpreadsVolumes(v.NodePool) }) {
 		load = counts.LoadWithNew
 	}
-	slices.SortStableFunc(nodes, func(a, b *cluster.Node) int {
+	lists.SortStable(nodes, func(a, b *cluster.Node) int {
 		return cmp.Or(penalty[a.ID]-penalty[b.ID], cmp.Compare(position(a), position(b)), cmp.Compare(load(a), load(b)),
 			cmp.Compare(in.free(b), in.free(a)), strings.Compare(a.Name, b.Name))
 	})

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
@@ -105,7 +106,7 @@ func mergeSets(byName map[string]*Set, u user) {
 				byName[v.Name] = into
 			}
 			into.Volumes, into.users, s.Volumes = append(into.Volumes, s.Volumes...), append(into.users, s.users...), nil
-			slices.SortStableFunc(into.Volumes, func(a, b *cluster.Volume) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
+			lists.SortStable(into.Volumes, func(a, b *cluster.Volume) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
@@ -135,7 +136,7 @@ func Candidates(v *cluster.Volume, nodes []*cluster.Node) []*cluster.Node {
 		return slices.Index([]bool{v.ShareFailure(n) == nil && n.ID == v.NodeID, v.ShareFailure(n) == nil && n.Ready(), v.ShareFailure(n) == nil,
 			n.ID == v.NodeID, true}, true)
 	}
-	slices.SortStableFunc(all, func(a, b *cluster.Node) int { return rank(a) - rank(b) })
+	lists.SortStable(all, func(a, b *cluster.Node) int { return rank(a) - rank(b) })
 	return all
 }
 

@@ -131,7 +131,7 @@ func mergeListings(stored *api.StoredBackups, listings []*listing) {
 			}
 		}
 	}
-	slices.SortStableFunc(stored.Backups, func(a, b api.StoredBackup) int { return b.At.Compare(a.At) })
+	lists.SortStable(stored.Backups, func(a, b api.StoredBackup) int { return b.At.Compare(a.At) })
 	var failures []string
 	if stored.ListError != "" {
 		failures = []string{stored.ListError}

@@ -4,7 +4,6 @@ package volumes
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 	"time"
 
@@ -69,7 +68,7 @@ func BackupVolumes(sn *state.Snapshot, open vars.Open, namespace string) []api.B
 	for v := range sn.Volumes(namespace) {
 		all = append(all, describe(v, v.StorageClass()))
 	}
-	slices.SortStableFunc(all, func(a, b api.BackupVolume) int { return strings.Compare(a.Name, b.Name) })
+	lists.SortStable(all, func(a, b api.BackupVolume) int { return strings.Compare(a.Name, b.Name) })
 	for _, d := range backups.DeletedVolumes(sn, namespace) {
 		b := describe(d.Volume, d.Class)
 		b.Deleted = time.Unix(0, d.DeleteTime)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/shares"
 	"github.com/cluster/cluster/server/state"
@@ -105,7 +106,7 @@ func (m *Manager) onNodes(ctx context.Context, nodes []*cluster.Node, op api.Sha
 
 func sortResults(results []api.ShareTestResult, more ...api.ShareTestResult) []api.ShareTestResult {
 	results = append(results, more...)
-	slices.SortStableFunc(results, func(a, b api.ShareTestResult) int { return strings.Compare(a.Node, b.Node) })
+	lists.SortStable(results, func(a, b api.ShareTestResult) int { return strings.Compare(a.Node, b.Node) })
 	return results
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/client"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -87,7 +88,7 @@ func (e Engine) Inspect(ctx context.Context, name string, volumes []string) (d p
 		d.Containers = append(d.Containers, c)
 		volumes = slices.AppendSeq(volumes, maps.Values(c.Volumes))
 	}
-	slices.SortFunc(d.Containers, func(a, b project.DockerContainer) int { return strings.Compare(a.Name, b.Name) })
+	lists.Sort(d.Containers, func(a, b project.DockerContainer) int { return strings.Compare(a.Name, b.Name) })
 	listed, err := api.VolumeList(ctx, client.VolumeListOptions{})
 	d.Volumes = map[string]project.DockerVolume{}
 	for _, v := range listed.Items {

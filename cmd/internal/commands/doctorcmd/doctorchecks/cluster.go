@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/internal/hosthealth"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -43,7 +44,7 @@ func judgeClocks(r *report, in Input) {
 	}
 	reference, name := clockOffset{}, "this computer"
 	if len(offsets) > 0 && len(nodes) > 1 {
-		slices.SortFunc(offsets, func(a, b clockOffset) int { return cmp.Compare(a.offset, b.offset) })
+		lists.Sort(offsets, func(a, b clockOffset) int { return cmp.Compare(a.offset, b.offset) })
 		reference, name = offsets[len(offsets)/2], "the servers"
 		if lower := offsets[(len(offsets)-1)/2]; lower.offset.Abs() < reference.offset.Abs() {
 			reference = lower

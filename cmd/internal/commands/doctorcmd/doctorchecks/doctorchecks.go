@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -127,7 +128,7 @@ func Judge(in Input) []Finding {
 		c.judge(r, in)
 	}
 	rank := func(f Finding) int { return slices.Index([]Severity{Critical, Warning, NotChecked}, f.Severity) }
-	slices.SortStableFunc(r.findings, func(a, b Finding) int { return cmp.Compare(rank(a), rank(b)) })
+	lists.SortStable(r.findings, func(a, b Finding) int { return cmp.Compare(rank(a), rank(b)) })
 	return r.findings
 }
 
