@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/api"
 )
@@ -182,7 +183,7 @@ func browserURL(job *cluster.Job, r *cluster.ServiceRegistration) string {
 }
 
 func endpointsOf(job *cluster.Job, registered []cluster.ServiceRegistration) (all []serviceEndpoints) {
-	slices.SortFunc(registered, func(a, b cluster.ServiceRegistration) int {
+	lists.Sort(registered, func(a, b cluster.ServiceRegistration) int {
 		return cmp.Or(strings.Compare(a.ServiceName, b.ServiceName), strings.Compare(a.Address, b.Address), a.Port-b.Port)
 	})
 	for _, r := range registered {
@@ -355,7 +356,7 @@ func awaitsRestart(tasks map[string]cluster.TaskStateView) (waits bool) {
 }
 
 func (p *jobPage) addAllocs(allocs []api.AllocListStub) {
-	slices.SortFunc(allocs, func(a, b api.AllocListStub) int {
+	lists.Sort(allocs, func(a, b api.AllocListStub) int {
 		return cmp.Or(len(a.Name)-len(b.Name), strings.Compare(a.Name, b.Name), cmp.Compare(b.CreateIndex, a.CreateIndex))
 	})
 	for _, g := range p.Job.TaskGroups {

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/internal/text/logmerge"
 	"github.com/cluster/cluster/internal/text/logsearch"
@@ -83,7 +84,7 @@ func parseLogTime(text string) (time.Time, error) {
 	}
 	for _, layout := range []string{time.RFC3339, timeFieldLayout, "2006-01-02 15:04"} {
 		if t, err := time.Parse(layout, text); err == nil {
-			return slices.SortedFunc(slices.Values([]time.Time{time.Unix(0, 1), t, time.Unix(0, 1<<62)}), time.Time.Compare)[1].UTC(), nil
+			return lists.Sorted(slices.Values([]time.Time{time.Unix(0, 1), t, time.Unix(0, 1<<62)}), time.Time.Compare)[1].UTC(), nil
 		}
 	}
 	return time.Time{}, cluster.Errorf(cluster.CodeInvalid, "%.40q is not a time. Use the form 2006-01-02T15:04:05Z.", text)

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -114,7 +115,7 @@ func showProjects(v *pageRequest) error {
 		}
 		return 1
 	}
-	slices.SortFunc(all, func(a, b api.ProjectSummary) int {
+	lists.Sort(all, func(a, b api.ProjectSummary) int {
 		return cmp.Or(rank(a)-rank(b), strings.Compare(a.Name, b.Name), strings.Compare(a.Namespace, b.Namespace))
 	})
 	p.Projects, p.Prev, p.Next = paginate(all, projectsPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)

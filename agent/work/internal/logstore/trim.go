@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // A service without files is remembered, so that a search can say that its logs have expired.
@@ -58,7 +60,7 @@ func (a *Archive) shrinkLocked() error {
 	}
 	share := fairShare(sizes, allowed)
 	// When many small services share the space, the one whose logs are oldest goes first.
-	over := slices.SortedFunc(maps.Values(a.services), func(a, b *service) int {
+	over := lists.Sorted(maps.Values(a.services), func(a, b *service) int {
 		return cmp.Or(cmp.Compare(b.fileBytes, a.fileBytes), a.oldest.Compare(b.oldest), cmp.Compare(a.dir, b.dir))
 	})
 	var errs []error
@@ -94,7 +96,7 @@ func fairShare(sizes []int64, allowed int64) int64 {
 // oldest of those that take more than a tenth of the size limit.
 func servicesToForget(all []*service, maxBytes int64, cutoff time.Time) []*service {
 	empty := slices.DeleteFunc(all, func(s *service) bool { return s.fileBytes > 0 })
-	slices.SortFunc(empty, func(a, b *service) int { return cmp.Compare(b.dropped.until, a.dropped.until) })
+	lists.Sort(empty, func(a, b *service) int { return cmp.Compare(b.dropped.until, a.dropped.until) })
 	kept := min(len(empty), maxRemembered, int(maxBytes/10/serviceBytes))
 	for kept > 0 && (empty[kept-1].dropped.reason == "" || time.Unix(0, empty[kept-1].dropped.until).Before(cutoff)) {
 		kept--

@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/display"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/text/logmerge"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
@@ -71,7 +72,7 @@ func (s *JobStreamer) selectAllocs(list []api.AllocListStub) []api.AllocListStub
 		}
 	}
 	list = slices.DeleteFunc(list, func(a api.AllocListStub) bool { return newest[a.Name].ID != a.ID && a.ClientStatus.Terminal() })
-	slices.SortFunc(list, func(a, b api.AllocListStub) int { return display.CompareAllocNames(a.Name, b.Name) })
+	lists.Sort(list, func(a, b api.AllocListStub) int { return display.CompareAllocNames(a.Name, b.Name) })
 	return list
 }
 
@@ -367,7 +368,7 @@ func (s *JobStreamer) selectAllocsInRange(list []api.AllocListStub) (found []api
 		return !s.matches(a) || a.ModifyTime+slack < s.times.since || a.CreateTime-slack > s.times.until ||
 			slices.ContainsFunc(found, func(b api.AllocListStub) bool { return a.ID == b.ID })
 	})
-	slices.SortFunc(stopped, func(a, b api.AllocListStub) int { return cmp.Compare(b.CreateIndex, a.CreateIndex) })
+	lists.Sort(stopped, func(a, b api.AllocListStub) int { return cmp.Compare(b.CreateIndex, a.CreateIndex) })
 	n := min(len(stopped), maxStoppedLogs)
 	return append(found, stopped[:n]...), len(stopped) - n
 }
