@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -20,13 +21,22 @@ import (
 
 const (
 	logArchiveLimit = 4 << 20 // as in agentConfig
-	metricsDays     = 31      // today, and 30 before
-	yearSteps       = 40      // more than metricsDays, and each longer than the logs are kept
+	logRetention    = 7 * day
+	metricsDays     = 31 // today, and 30 before
+	yearSteps       = 40 // more than metricsDays, and each longer than the logs are kept
 	// yearFromOperations is the size from which a run includes the year.
 	yearFromOperations = 200
 )
 
 func logArchiveOf(h *host) string { return filepath.Join(h.Data(), "client/logs") }
+
+// isRetainedLog reports whether a file has archived logs that have not expired. Its name starts with the Unix
+// time at which they were archived.
+func isRetainedLog(h *host, path string, now time.Time) bool {
+	prefix, _, _ := strings.Cut(filepath.Base(path), "_")
+	archived, err := strconv.ParseInt(prefix, 10, 64)
+	return err == nil && filepath.Dir(filepath.Dir(path)) == logArchiveOf(h) && now.Sub(time.Unix(archived, 0)) < logRetention
+}
 
 // checkLogArchives waits, because a node trims its archive just after it has added to it.
 func (s *soak) checkLogArchives(context.Context) (err error) {

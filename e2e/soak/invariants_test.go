@@ -349,7 +349,7 @@ func (s *soak) checkLeftovers(ctx context.Context) error {
 		left = append(left, "container "+identity)
 	}
 	for _, h := range s.hosts {
-		left = append(left, h.leftovers()...)
+		left = append(left, h.leftovers(s.now())...)
 	}
 	nodes, _, nodesErr := client.Nodes(ctx, q)
 	for _, node := range nodes { // an ingress keeps the network through which it reaches allocations
@@ -364,14 +364,14 @@ func (s *soak) checkLeftovers(ctx context.Context) error {
 }
 
 // leftovers returns the mounts, cgroups and files of tasks and volumes on a host.
-func (h *host) leftovers() (left []string) {
+func (h *host) leftovers(now time.Time) (left []string) {
 	for _, path := range slices.Concat(fleet.Mounts(h.Data()), fleet.TaskCgroups(filepath.Join(h.Data(), "supervisor"))) {
 		if leftoverFile.MatchString(path) {
 			left = append(left, "mount or cgroup "+path)
 		}
 	}
 	_ = filepath.WalkDir(h.Data(), func(path string, entry fs.DirEntry, err error) error {
-		if err == nil && leftoverFile.MatchString(path) { // files vanish meanwhile
+		if err == nil && leftoverFile.MatchString(path) && !isRetainedLog(h, path, now) { // files vanish meanwhile
 			if left = append(left, "file "+path); entry.IsDir() {
 				return fs.SkipDir
 			}
