@@ -293,8 +293,11 @@ func (p *tab) checkKeyboard(name string) {
 		const element = document.activeElement;
 		if (element.textContent === "end") {
 			const all = [...document.querySelectorAll("a[href], button, input:not([type=hidden], [type=radio]:not(:checked)), textarea, select, summary")]; // arrow keys reach the other radio buttons
-			// A chart's links are for the mouse only. The links below the charts lead to the same logs.
-			const missed = all.filter(element => element.checkVisibility() && !element.closest(".plot[aria-hidden]") && !element.disabled && !element.reached && !["begin", "end"].includes(element.textContent));
+			// A link in a chart may be for the mouse only, if one that was reached in its section leads to the same page.
+			const page = link => link.getAttribute("href")?.split("?")[0];
+			const isDuplicate = element => element.matches(".plot[aria-hidden] a") &&
+				all.some(other => other.reached && other.closest("section") === element.closest("section") && page(other) === page(element));
+			const missed = all.filter(element => element.checkVisibility() && !isDuplicate(element) && !element.disabled && !element.reached && !["begin", "end"].includes(element.textContent));
 			return ["end", ...missed.map(element => "the key Tab does not reach " + element.outerHTML.slice(0, 200))];
 		}
 		const style = getComputedStyle(element), seen = element.reached;
