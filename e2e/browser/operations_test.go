@@ -66,7 +66,7 @@ func TestRunNow(t *testing.T) {
 	p.see("The job was launched.")
 	child := get(p, chromedp.Evaluate[string](`document.querySelector("h1").textContent`))
 	t.Cleanup(func() { remove(t, child) })
-	p.see("copy[0] | <b>sent</b>")
+	p.see("copy[0]\n<b>sent</b>")
 	p.screenshot("job-run")
 	watcher.see(child)
 	watcher.screenshot("job-runs")
