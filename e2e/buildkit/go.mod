@@ -1,9 +1,7 @@
 // This module pins the BuildKit that TestDockerfilesWithBuildKit compiles.
 module github.com/cluster/cluster/e2e/buildkit
 
-go 1.26.8
-
-require github.com/moby/buildkit v0.35.1 // indirect
+go 1.27.0
 
 require (
 	cyphar.com/go-pathrs v0.2.5 // indirect
@@ -125,6 +123,7 @@ require (
 	github.com/in-toto/in-toto-golang v0.11.0 // indirect
 	github.com/klauspost/compress v1.20.2 // indirect
 	github.com/kylelemons/godebug v1.1.0 // indirect
+	github.com/moby/buildkit v0.35.1 // indirect
 	github.com/moby/docker-image-spec v1.3.1 // indirect
 	github.com/moby/go-archive v0.2.0 // indirect
 	github.com/moby/locker v1.0.1 // indirect

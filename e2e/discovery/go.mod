@@ -1,6 +1,6 @@
 module github.com/cluster/cluster/e2e/discovery
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/hashicorp/nomad/api v0.0.0-20261016150620-df630b26e78a
@@ -8,7 +8,7 @@ require (
 	github.com/prometheus/prometheus v0.315.1
 	github.com/traefik/paerser v0.2.2
 	github.com/traefik/traefik/v3 v3.4.5
-	go.yaml.in/yaml/v2 v2.4.4
+	go.yaml.in/yaml/v2 v2.4.5
 )
 
 require (

@@ -1,10 +1,10 @@
 module github.com/cluster/cluster/e2e/nomadapi
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/gorilla/websocket v1.5.3
-	github.com/hashicorp/nomad/api v0.0.0-20260907080526-08ef8f3d26da
+	github.com/hashicorp/nomad/api v0.0.0-20261016150620-df630b26e78a
 )
 
 require (
