@@ -3,6 +3,7 @@ package cluster
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 )
@@ -47,15 +48,11 @@ func portMap(option any) map[string]int {
 	switch option := option.(type) {
 	case []any:
 		for _, one := range option {
-			for label, to := range portMap(one) {
-				ports[label] = to
-			}
+			maps.Copy(ports, portMap(one))
 		}
 	case []map[string]any:
 		for _, one := range option {
-			for label, to := range portMap(one) {
-				ports[label] = to
-			}
+			maps.Copy(ports, portMap(one))
 		}
 	case map[string]any:
 		for label, value := range option {

@@ -50,9 +50,7 @@ func TestNomadTLSSettings(t *testing.T) {
 		{map[string]string{"NOMAD_CACERT": file}, "-tls-server-name=other", false},
 	} {
 		s.Env = map[string]string{"NOMAD_ADDR": secure.URL}
-		for name, value := range test.env {
-			s.Env[name] = value
-		}
+		maps.Copy(s.Env, test.env)
 		text, status := s.Run(append([]string{"node", "status"}, strings.Fields(test.args)...)...)
 		if ok := status == 0; ok != test.ok || !ok && !strings.Contains(text, "certificate") {
 			t.Errorf("%v %s: %d\n%s\nwant success = %v, or else a certificate error", test.env, test.args, status, text, test.ok)

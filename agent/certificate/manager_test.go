@@ -93,8 +93,7 @@ func (tc *testCluster) stopAll() {
 
 // advance advances the fake clock.
 func (tc *testCluster) advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // servedCerts lists the names and sources of the certificates that a node serves.

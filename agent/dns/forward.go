@@ -210,8 +210,7 @@ func (f *forwarder) orderedUpstreams(now time.Time) []string {
 func (f *forwarder) recordResult(upstream string, err error, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var timeout net.Error
-	if errors.As(err, &timeout) { // no response; a refusal only concerns the name
+	if _, ok := errors.AsType[net.Error](err); ok { // no response; a refusal only concerns the name
 		f.backoffUntil[upstream] = now.Add(upstreamBackoff)
 		maps.DeleteFunc(f.backoffUntil, func(_ string, until time.Time) bool { return now.After(until) })
 	} else {

@@ -251,6 +251,5 @@ func allSeeState(nodes []*node, id cluster.ID, state cluster.MemberState) bool {
 
 // advance advances fake time by d.
 func (c *testCluster) advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }

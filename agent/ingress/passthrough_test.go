@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -321,9 +322,7 @@ func TestPlainRouteWorksBesideTLSRoute(t *testing.T) {
 func TestCompressionRecognizesStreamsByResponse(t *testing.T) {
 	w := newHarness(t)
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) {
-		for name, values := range r.URL.Query() {
-			w.Header()[name] = values
-		}
+		maps.Copy(w.Header(), r.URL.Query())
 		http.NewResponseController(w).Flush()
 		io.Copy(io.Discard, r.Body)
 		<-r.Context().Done()

@@ -92,9 +92,9 @@ func (t *fixedAddressTable) write(want map[elementKey]elementValue, subnets []me
 		}
 	}
 	// Run before the virtual IPs, published ports and masquerading.
-	prerouting := t.addChain(conn, "prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest-20))
-	postrouting := t.addChain(conn, "postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource-20))
-	forward := t.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter-15))
+	prerouting := t.addChain(conn, "prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, new(*nftables.ChainPriorityNATDest-20))
+	postrouting := t.addChain(conn, "postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, new(*nftables.ChainPriorityNATSource-20))
+	forward := t.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, new(*nftables.ChainPriorityFilter-15))
 	pair, allocLinks := slices.Concat(v4.match(), v4.source(reg1), v4.destination(v4.portReg)), allocLinkPattern(t.linkPrefix)
 	t.addRule(conn, prerouting, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, allocLinks), pair, t.lookup(mapDestinations, v4), translate(expr.NATTypeDestNAT))
 	t.addRule(conn, postrouting, matchL4Proto(unix.IPPROTO_UDP), pair, t.lookup(mapStandby, v4), translateStandby())
@@ -156,13 +156,13 @@ func writeOwnFixedAddresses(namespace string, r networkRecord) error {
 		if err != nil {
 			return err
 		}
-		postrouting := t.addChain(conn, "postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource-10))
+		postrouting := t.addChain(conn, "postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, new(*nftables.ChainPriorityNATSource-10))
 		for _, a := range fixed {
 			t.addRule(conn, postrouting, v4.match(), v4.source(reg1), matchEqual(a.AsSlice()...), matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, Interface),
 				loadAddress(actual), translate(expr.NATTypeSourceNAT))
 		}
 		if inbound { // after the rules for upstreams and proxied ports
-			prerouting := t.addChain(conn, "prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest+10))
+			prerouting := t.addChain(conn, "prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, new(*nftables.ChainPriorityNATDest+10))
 			t.addRule(conn, prerouting, matchSocket(), verdictExpr(expr.VerdictAccept, ""))
 			t.addRule(conn, prerouting, v4.match(), v4.destination(reg1), matchEqual(actual.AsSlice()...), loadAddress(fixed[0]), translate(expr.NATTypeDestNAT))
 		}

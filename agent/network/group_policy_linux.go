@@ -59,7 +59,7 @@ func (t *groupPolicyTable) write(want *groupPolicies) error {
 	// Each direction has its own base chain, because a connection between two local allocations must pass
 	// both. They run after the tables that refuse connections.
 	base := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
-		c := t.addChain(conn, name, nftables.ChainTypeFilter, hook, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter+priority))
+		c := t.addChain(conn, name, nftables.ChainTypeFilter, hook, new(*nftables.ChainPriorityFilter+priority))
 		t.addRule(conn, c, matchKnownConnection(), verdictExpr(expr.VerdictAccept, ""))
 		return c
 	}

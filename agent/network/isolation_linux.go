@@ -141,7 +141,7 @@ func (t *isolationTable) addRules(conn *nftables.Conn) {
 	inbound, outbound, refuse := t.addChain(conn, "inbound", "", nil, nil), t.addChain(conn, "outbound", "", nil, nil), t.addChain(conn, "refuse", "", nil, nil)
 
 	// Run after the network policy and the service table, which refuse connections more promptly.
-	priority := nftables.ChainPriorityRef(*nftables.ChainPriorityFilter - 5)
+	priority := new(*nftables.ChainPriorityFilter - 5)
 	forward := t.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, priority)
 	input := t.addChain(conn, "input", nftables.ChainTypeFilter, nftables.ChainHookInput, priority)
 	for _, c := range []*nftables.Chain{forward, input} {

@@ -190,8 +190,8 @@ func (t *nodePortTable) addBalancingRules(conn *nftables.Conn) {
 		name   string
 		number *nftables.ChainHook
 	}{{"prerouting", nftables.ChainHookPrerouting}, {"output", nftables.ChainHookOutput}} {
-		nat := t.addChain(conn, hook.name, nftables.ChainTypeNAT, hook.number, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest+5))
-		unserved := t.addChain(conn, hook.name+"_unserved", nftables.ChainTypeFilter, hook.number, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest+10))
+		nat := t.addChain(conn, hook.name, nftables.ChainTypeNAT, hook.number, new(*nftables.ChainPriorityNATDest+5))
+		unserved := t.addChain(conn, hook.name+"_unserved", nftables.ChainTypeFilter, hook.number, new(*nftables.ChainPriorityNATDest+10))
 		t.addRule(conn, nat, matchLocalDst(), verdictExpr(expr.VerdictJump, choose.Name))
 		t.addRule(conn, unserved, matchNewWithoutDNAT(), matchLocalDst(), verdictExpr(expr.VerdictJump, hold.Name))
 	}
@@ -226,7 +226,7 @@ func (t *nodePortTable) addOwnSourceRules(conn *nftables.Conn, c *nftables.Chain
 // addSourceRules translates the source of connections to backends on other nodes.
 func (t *nodePortTable) addSourceRules(conn *nftables.Conn, subnet cluster.Subnet) {
 	sources := t.addChain(conn, "sources", "", nil, nil)
-	postrouting := t.addChain(conn, "postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource-10))
+	postrouting := t.addChain(conn, "postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, new(*nftables.ChainPriorityNATSource-10))
 	t.addRule(conn, postrouting, matchTranslatedToTunnel(t.tunnel), verdictExpr(expr.VerdictJump, sources.Name))
 	t.addOwnSourceRules(conn, sources, subnet, nil)
 	fromHost := append(exprList(&expr.Fib{Register: reg1, FlagSADDR: true, ResultADDRTYPE: true}), matchEqual(binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)...)...)
@@ -241,7 +241,7 @@ func (t *nodePortTable) addSourceRules(conn *nftables.Conn, subnet cluster.Subne
 func (t *nodePortTable) addClientChecks(conn *nftables.Conn, restricted []NodePort, subnet cluster.Subnet) {
 	accept, drop := verdictExpr(expr.VerdictAccept, ""), verdictExpr(expr.VerdictDrop, "")
 	clients := t.addChain(conn, "clients", "", nil, nil)
-	forward := t.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter-3))
+	forward := t.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, new(*nftables.ChainPriorityFilter-3))
 	t.addRule(conn, forward, matchKnownConnection(), accept)
 	t.addRule(conn, forward, matchTranslatedToTunnel(t.tunnel), verdictExpr(expr.VerdictGoto, clients.Name))
 	// The host's firewalls accept all traffic to the tunnel while there are node ports.

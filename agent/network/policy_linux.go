@@ -115,7 +115,7 @@ func (p *policyTable) addRules(conn *nftables.Conn) {
 
 	// Run before our other tables, and before firewalls that would drop silently. Replies are not
 	// checked.
-	early := nftables.ChainPriorityRef(*nftables.ChainPriorityFilter - 20)
+	early := new(*nftables.ChainPriorityFilter - 20)
 	forward := p.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, early)
 	input := p.addChain(conn, "input", nftables.ChainTypeFilter, nftables.ChainHookInput, early)
 	for _, c := range []*nftables.Chain{forward, input} {

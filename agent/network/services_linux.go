@@ -173,11 +173,11 @@ func (s *serviceTable) addExpiring(set string, addresses []netip.Addr) error {
 
 func (s *serviceTable) addRules(conn *nftables.Conn) {
 	// Run before the published ports, and before firewalls that would drop silently.
-	prerouting := s.addChain(conn, "prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest-10))
+	prerouting := s.addChain(conn, "prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, new(*nftables.ChainPriorityNATDest-10))
 	// Run after DNAT to a backend but before routing, which would report a missing route to the
 	// client.
-	unserved := s.addChain(conn, "unserved", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest+10))
-	forward := s.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter-10))
+	unserved := s.addChain(conn, "unserved", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, new(*nftables.ChainPriorityNATDest+10))
+	forward := s.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, new(*nftables.ChainPriorityFilter-10))
 	choose := s.addChain(conn, "choose", "", nil, nil)
 	for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 		s.addRule(conn, prerouting, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, allocLinkPattern(s.linkPrefix)), matchL4Proto(protocol), verdictExpr(expr.VerdictJump, choose.Name))

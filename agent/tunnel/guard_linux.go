@@ -60,7 +60,7 @@ func (t *Tunnel) syncGuard(subnet cluster.Subnet) error {
 			Priority: nftables.ChainPriorityFilter}, guardRules(t.config.Link, subnet.Range, hostNetworks)},
 		// This runs after the rules for node ports, and before Docker's.
 		{&nftables.Chain{Table: table, Name: "docker_source", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting,
-			Priority: nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource - 5)}, dockerSourceRules(t.config.Link, subnet)},
+			Priority: new(*nftables.ChainPriorityNATSource - 5)}, dockerSourceRules(t.config.Link, subnet)},
 	}
 	known := chains
 	if t.guard.lacksNAT { // it is tried again with the next change

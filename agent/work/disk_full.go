@@ -65,8 +65,7 @@ func (n *Node) setJournalError(err error) {
 // counted.
 func describeJournalError(err error) string {
 	cause := err.Error()
-	var number syscall.Errno
-	if errors.As(err, &number) {
+	if number, ok := errors.AsType[syscall.Errno](err); ok {
 		cause = number.Error()
 	}
 	return "journal cannot be written: " + cause

@@ -2,6 +2,7 @@ package work
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -25,9 +26,7 @@ func (f *fakeFence) Guard(_ context.Context, sent time.Duration, allocs map[clus
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls++
-	for id, spec := range allocs {
-		f.registered[id] = spec
-	}
+	maps.Copy(f.registered, allocs)
 	if sent <= 0 {
 		panic("lease without a duration")
 	}

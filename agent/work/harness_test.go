@@ -734,8 +734,7 @@ func (e *testEnv) setDown(down bool) {
 
 // sleep advances the fake clock by d and waits until all goroutines are idle.
 func sleep(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // testAlloc returns an allocation of a job with the named tasks.

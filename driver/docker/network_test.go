@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -71,9 +72,7 @@ func TestOptionsInAllocNetwork(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := networkTask(t, d, "network")
 	task.Ports = []cluster.AllocatedPort{{Label: "http", Value: 20000, To: 80}, {Label: "admin", Value: 20001}}
-	for option, value := range map[string]any{"hostname": "other", "dns_servers": []any{"10.0.0.9"}, "extra_hosts": []any{"db:10.0.0.8"}, "ports": []any{"http", "admin"}, "port_map": []any{map[string]any{"http": "80"}}} {
-		task.Config[option] = value
-	}
+	maps.Copy(task.Config, map[string]any{"hostname": "other", "dns_servers": []any{"10.0.0.9"}, "extra_hosts": []any{"db:10.0.0.8"}, "ports": []any{"http", "admin"}, "port_map": []any{map[string]any{"http": "80"}}})
 	var notices []string
 	if err := d.Start(t.Context(), task, func(text string) { notices = append(notices, text) }); err != nil {
 		t.Fatal(err)

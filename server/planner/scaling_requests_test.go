@@ -49,8 +49,7 @@ func TestGroupScalesWithIngressRequests(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- p.runAutoscaler(ctx) }()
 		count := func(after time.Duration) int {
-			time.Sleep(after)
-			synctest.Wait()
+			synctest.Sleep(after)
 			return l.Snapshot().Job("default", "web").TaskGroups[0].Count
 		}
 		if n := count(15 * time.Second); n != 2 {

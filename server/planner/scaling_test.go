@@ -63,8 +63,7 @@ func TestGroupScalesWithResourceUsage(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- p.runAutoscaler(ctx) }()
 		count := func(after time.Duration) int {
-			time.Sleep(after)
-			synctest.Wait()
+			synctest.Sleep(after)
 			return l.Snapshot().Job("default", "web").TaskGroups[0].Count
 		}
 		events := func() []cluster.ScalingEvent { return l.Snapshot().ScalingEvents("default", "web")["app"] }

@@ -44,8 +44,7 @@ func TestSizingRecommendsTaskResources(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- p.runSizing(ctx) }()
 		messagesAfter := func(after time.Duration) (all []string) {
-			time.Sleep(after)
-			synctest.Wait()
+			synctest.Sleep(after)
 			for _, e := range l.Snapshot().ScalingEvents("default", "web")["app"] {
 				all = append(all, e.Message)
 			}

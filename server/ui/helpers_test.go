@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -66,12 +67,7 @@ func (test *testUI) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 func (test *testUI) wasRequested(what string) bool {
 	test.mu.Lock()
 	defer test.mu.Unlock()
-	for _, asked := range test.requests {
-		if asked == what {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(test.requests, what)
 }
 
 // get requests a page.

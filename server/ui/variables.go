@@ -264,8 +264,7 @@ func writeVariable(v *pageRequest) error {
 	if err == nil {
 		_, err = v.PutVariable(ctx, &cluster.Variable{Namespace: p.Namespace, Path: p.Path, Items: items}, new(uint64))
 	}
-	var conflict *api.VariableConflict
-	if errors.As(err, &conflict) {
+	if _, ok := errors.AsType[*api.VariableConflict](err); ok {
 		err = cluster.Errorf(cluster.CodeConflict, "A variable already exists at this path. Edit it on its page, or choose another path.")
 	}
 	if err != nil {

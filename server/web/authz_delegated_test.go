@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -18,9 +19,7 @@ func TestClientAgentDelegatesAuthorization(t *testing.T) {
 		caller := callerOf(r)
 		caller.Via = nodeID
 		response := w.doVia(nodeID, caller.Visitor, caller.Token, r.URL.Path)
-		for name, values := range response.Header() {
-			rw.Header()[name] = values
-		}
+		maps.Copy(rw.Header(), response.Header())
 		rw.WriteHeader(response.Code)
 		_, err := rw.Write(response.Body.Bytes())
 		return err

@@ -171,10 +171,8 @@ func shouldSwitch(advertised, candidate netip.Addr, local []netip.Addr) bool {
 	if advertised.IsLoopback() {
 		return true
 	}
-	for _, address := range local {
-		if address == advertised {
-			return false
-		}
+	if slices.Contains(local, advertised) {
+		return false
 	}
 	return len(local) > 0
 }

@@ -47,8 +47,7 @@ func testCache(t *testing.T, test func(cacheTest)) {
 		c := cacheTest{t, New(Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}), &fakeGit{head: "a"}}
 		c.checkouts.fetcher = c.git
 		test(c)
-		time.Sleep(cacheLifetime)
-		synctest.Wait()
+		synctest.Sleep(cacheLifetime)
 		expectNoFiles(t, c.Driver)
 	})
 }

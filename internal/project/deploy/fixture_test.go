@@ -223,6 +223,5 @@ func wantError[E error](t *testing.T, err error) E {
 
 // advanceClock lets the fake time of simulate pass, and returns once the cluster is idle.
 func (f *fixture) advanceClock(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }

@@ -26,8 +26,7 @@ func TestMergerOrdersByTime(t *testing.T) {
 		time.Sleep(mergeWindow - time.Millisecond)
 		report(10, "first")
 		report(40, "fourth")
-		time.Sleep(2 * mergeMinInterval)
-		synctest.Wait()
+		synctest.Sleep(2 * mergeMinInterval)
 		if got := out.String(); got != "first\nsecond\nthird\n" {
 			t.Errorf("output after the merge window = %q, want the first three lines in order", got)
 		}

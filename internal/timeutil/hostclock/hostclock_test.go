@@ -53,8 +53,7 @@ func (h *host) boot(offset time.Duration) {
 func (h *host) setClock(offset time.Duration) { h.offset.Store(int64(offset)) }
 
 func (h *host) advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (h *host) expectBehind(want bool, when string) {

@@ -168,8 +168,7 @@ func (w *world) registerNode(edit func(*cluster.Node)) {
 
 // pass lets the leader work for a while.
 func (w *world) pass(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (w *world) try(key Key, change func(*Edit) error) error {

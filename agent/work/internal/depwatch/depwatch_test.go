@@ -79,6 +79,5 @@ func TestUnwantedLookupsAreDropped(t *testing.T) {
 
 // sleep advances the fake clock by d and waits until all goroutines are idle.
 func sleep(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }

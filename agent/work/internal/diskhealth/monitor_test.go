@@ -82,8 +82,7 @@ func (d *fakeDisk) expect(duration time.Duration, want cluster.DiskFailureKind) 
 	var got cluster.DiskFailureKind
 	for range duration / Interval {
 		got = d.Tick(d.targets, time.Now())[d.targets[0].Path].Kind
-		time.Sleep(Interval)
-		synctest.Wait()
+		synctest.Sleep(Interval)
 	}
 	if got != want {
 		d.t.Fatalf("failure after %v = %q, want %q", duration, got, want)
