@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"cmp"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -27,8 +28,11 @@ func (k UnknownKey) String() string { return fmt.Sprintf("unknown key %.200q%s",
 func DecodeJSON(text []byte, into any) ([]UnknownKey, error) {
 	if err := json.Unmarshal(text, into); err != nil {
 		if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+			if corrupt, ok := errors.AsType[base64.CorruptInputError](err); ok {
+				return nil, fmt.Errorf("%s: %w", documentPath(mismatch.Field), corrupt)
+			}
 			have, _, _ := strings.Cut(mismatch.Value, " ") // "number 1.5"
-			return nil, fmt.Errorf("%s: expected %s, got a JSON %s", documentPath(text, mismatch.Field), wantedJSON(mismatch.Type), have)
+			return nil, fmt.Errorf("%s: expected %s, got a JSON %s", documentPath(mismatch.Field), wantedJSON(mismatch.Type), have)
 		}
 		return nil, err
 	}
@@ -41,14 +45,11 @@ func DecodeJSON(text []byte, into any) ([]UnknownKey, error) {
 	return appendUnknown(nil, tree, reflect.TypeOf(into), ""), nil
 }
 
-// documentPath removes the names of embedded structs from the field path of an error: unlike the
-// other names, they are not keys of the document.
-func documentPath(text []byte, field string) string {
-	text = bytes.ToLower(text)
-	keys := slices.DeleteFunc(strings.Split(field, "."), func(key string) bool {
-		return !bytes.Contains(text, []byte(`"`+strings.ToLower(key)+`"`))
-	})
-	return cmp.Or(strings.Join(keys, "."), "the document")
+// documentPath removes the array indexes from the field path of an error, and limits its length: it
+// has the keys of maps.
+func documentPath(field string) string {
+	keys := slices.DeleteFunc(strings.Split(field, "."), func(key string) bool { return strings.Trim(key, "0123456789") == "" })
+	return fmt.Sprintf("%.200s", cmp.Or(strings.Join(keys, "."), "the document"))
 }
 
 func wantedJSON(t reflect.Type) string {

@@ -49,7 +49,7 @@ func (a *testAPI) dial(t *testing.T) net.Conn {
 	t.Cleanup(func() {
 		clientEnd.Close()
 		server.Close()
-		synctest.Wait()
+		synctest.Sleep(time.Second) // net/http waits half a second before it closes a connection with an unread body
 	})
 	return clientEnd
 }

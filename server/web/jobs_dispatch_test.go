@@ -117,7 +117,7 @@ func TestDispatchRejections(t *testing.T) {
 		{"/v1/job/encode/dispatch", `{"Meta": {"input": "x", "sise": "2", "team": "red"}}`, 400, `dispatch job "encode": meta keys not allowed: "sise", "team"`},
 		{"/v1/job/encode/dispatch", `{"Meta": {"input": "x"}, "Payload": "` + large + `"}`, 413,
 			`dispatch job "encode": the payload exceeds the maximum size: 16386 bytes, the limit is 16384`},
-		{"/v1/job/encode/dispatch", `{"Meta": {"input": "x"}, "Payload": "%"}`, 400, "read dispatch: illegal base64 data at input byte 0"},
+		{"/v1/job/encode/dispatch", `{"Meta": {"input": "x"}, "Payload": "%"}`, 400, "read dispatch: Payload: illegal base64 data at input byte 0"},
 		{"/v1/job/encode/dispatch", `{"Meta": {"input": "x"}, "Priority": 101}`, 400, `dispatch job "encode": the priority must be between 1 and 100, got 101`},
 		{"/v1/job/encode/dispatch", `{"Meta": {"input": "x"}, "IdPrefixTemplate": "a b"}`, 400,
 			`dispatch job "encode": the ID prefix "a b" must be at most 128 bytes, without spaces or slashes`},

@@ -27,7 +27,7 @@ func TestInvalidVariablesAreRejected(t *testing.T) {
 	}{
 		{"PUT", "/v1/var/a", `{}`, 400, "variable missing required Items object"},
 		{"PUT", "/v1/var/a", ``, 400, "Request body is empty"},
-		{"PUT", "/v1/var/a", `{"Items": {"a": 1}}`, 400, "Items: expected a string, got a JSON number"},
+		{"PUT", "/v1/var/a", `{"Items": {"a": 1}}`, 400, "Items.a: expected a string, got a JSON number"},
 		{"PUT", "/v1/var/a", `{"Items": {"": "hunter2"}}`, 400, "an item has an empty key"},
 		{"PUT", "/v1/var/a", `{"Items": {"a": "` + strings.Repeat("x", 64<<10) + `"}}`, 413, "its items total 65537 bytes, which exceeds the limit of 65536"},
 		{"PUT", "/v1/var/a.b", items, 400, `invalid path "a.b"`},
