@@ -150,6 +150,8 @@ type Config struct {
 	// allocations. If either is 0, there is no archive.
 	LogRetention      time.Duration
 	LogRetentionBytes int64
+
+	ampleFreeBytes int64 // tests set it; 0: the constant of that name
 }
 
 func (c Config) withDefaults() (Config, error) {

@@ -31,6 +31,8 @@ const (
 	logArchiveDir = "logs"
 	// purgedLogsFile, in an allocation's directory, means that its logs must not be archived.
 	purgedLogsFile = ".logs-purged"
+	// ampleFreeBytes is the free space with which a disk keeps its archive, however large the used part is.
+	ampleFreeBytes = 10 << 30
 )
 
 func (n *Node) newLogArchive() *logstore.Archive {
@@ -42,7 +44,8 @@ func (n *Node) newLogArchive() *logstore.Archive {
 			if err != nil {
 				return 0
 			}
-			return int64(use.Used) - int64(float64(use.Used+use.Free)*n.config.GCDiskUsage/100) + 1 // GC starts at the threshold
+			overThreshold := int64(use.Used) - int64(float64(use.Used+use.Free)*n.config.GCDiskUsage/100) + 1 // GC starts at the threshold
+			return min(overThreshold, cmp.Or(n.config.ampleFreeBytes, ampleFreeBytes)-int64(use.Free))
 		},
 	})
 }

@@ -16,12 +16,14 @@ import (
 func TestGCArchivesLogsUntilTheyExpireOrDiskFills(t *testing.T) {
 	for name, c := range map[string]struct {
 		diskUsage float64
+		ampleFree int64
 		after     time.Duration
 		want      string
 	}{
-		"kept":      {100, 58 * time.Minute, "the reason\n"},
-		"expired":   {100, 62 * time.Minute, "they have expired"},
-		"disk full": {1e-9, time.Minute, "its disk was too full"},
+		"kept":       {100, 1 << 60, 58 * time.Minute, "the reason\n"},
+		"expired":    {100, 1 << 60, 62 * time.Minute, "they have expired"},
+		"disk full":  {1e-9, 1 << 60, time.Minute, "its disk was too full"},
+		"large disk": {1e-9, 1, time.Minute, "the reason\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -29,6 +31,7 @@ func TestGCArchivesLogsUntilTheyExpireOrDiskFills(t *testing.T) {
 				w.scripts["work"] = func(int) taskScript { return taskScript{runFor: time.Millisecond} }
 				n := w.start(0, func(config *Config) {
 					config.LogRetention, config.LogRetentionBytes, config.GCDiskUsage = time.Hour, 1<<20, c.diskUsage
+					config.ampleFreeBytes = c.ampleFree
 				})
 				defer n.stop()
 				a := testAlloc(1, cluster.JobTypeBatch, nil, "work")
@@ -45,7 +48,7 @@ func TestGCArchivesLogsUntilTheyExpireOrDiskFills(t *testing.T) {
 				}
 				got := httptest.NewRecorder()
 				n.node.Handler().ServeHTTP(got, httptest.NewRequest("GET", "/v1/client/logs?namespace="+a.Namespace()+"&job="+a.JobID(), nil))
-				if body := got.Body.String(); !strings.Contains(body, c.want) || strings.Contains(body, "the reason") != (name == "kept") {
+				if body := got.Body.String(); !strings.Contains(body, c.want) || strings.Contains(body, "the reason") != (c.want == "the reason\n") {
 					t.Errorf("got %q, want only %q", body, c.want)
 				}
 			})
