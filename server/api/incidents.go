@@ -71,7 +71,7 @@ type IncidentList struct {
 }
 
 // IncidentFilter selects incidents. Its zero fields select all. The incident that caused a selected one
-// is selected too.
+// is selected too, and so are the upgrades and reboots of the nodes of a selected project or job.
 type IncidentFilter struct {
 	Since, Until time.Time // the incident overlaps this range
 	Namespace    string

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
@@ -34,9 +35,30 @@ type record struct {
 	api.Incident
 	Series string    // the same for incidents that are merged if they are close in time
 	Last   time.Time // of the newest occurrence that Count includes
+	// NamespaceIndex is the CreateIndex of its namespace. A later namespace of that name has other users.
+	NamespaceIndex uint64 `json:",omitempty"`
 }
 
 func (r *record) isOpen() bool { return r.End.IsZero() }
+
+// namespaceIndex returns the NamespaceIndex for a namespace, and false if that does not exist.
+func namespaceIndex(sn *state.Snapshot, name string) (uint64, bool) {
+	if name == "" || name == cluster.DefaultNamespace { // which cannot be deleted
+		return 0, true
+	}
+	if ns := sn.Namespace(name); ns != nil {
+		return ns.CreateIndex, true
+	}
+	return 0, false
+}
+
+// dropDeletedNamespaces deletes the incidents whose namespace was deleted, even if it exists again.
+func (h history) dropDeletedNamespaces(sn *state.Snapshot) {
+	maps.DeleteFunc(h.records, func(_ string, r record) bool {
+		index, exists := namespaceIndex(sn, r.Namespace)
+		return !exists || index != r.NamespaceIndex
+	})
+}
 
 // history is the decoded form of the keys.
 type history struct {

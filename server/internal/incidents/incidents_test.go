@@ -306,7 +306,7 @@ func TestNoisyObjectDoesNotPushOutOthersInAYear(t *testing.T) {
 			look(23 * time.Hour / time.Duration(2*flaps))
 		}
 	}
-	list := h.list(api.IncidentFilter{}, in.Now, func(i api.Incident) bool { return i.Object != "noisy" })
+	list := h.list(api.IncidentFilter{}, nil, in.Now, func(i api.Incident) bool { return i.Object != "noisy" })
 	if len(list.Incidents) != 30 || len(h.records) != maxIncidents {
 		t.Errorf("%d of %d incidents are of quiet objects, want those of 30 days", len(list.Incidents), len(h.records))
 	}
@@ -392,4 +392,41 @@ func TestRecorderWaitsForOldServersIgnoresBlipsAndThenWritesNothing(t *testing.T
 			t.Error("Run failed")
 		}
 	})
+}
+
+func TestProjectHasTheUpgradesOfItsNodes(t *testing.T) {
+	c := newTestCluster(t)
+	job := newJob("web", cluster.JobTypeService, 1)
+	job.ID, job.Meta[cluster.MetaComposeProject] = "web", "kube.shop"
+	c.report(c.start(c.submit(job), cluster.Placement{NodeID: nodeB}), exited(1), restarting, started)
+	c.pass(time.Hour)
+	c.register(nodeA, "1.1")
+	c.register(nodeB, "1.1")
+	c.record()
+	for _, f := range []api.IncidentFilter{{Project: "shop"}, {JobID: "web"}} {
+		var got []string
+		for _, i := range c.list(f).Incidents {
+			got = append(got, i.Title)
+		}
+		if want := []string{"shop/web down", "Node b was upgraded from 1.0 to 1.1"}; !slices.Equal(got, want) {
+			t.Errorf("%+v: got %q, want %q", f, got, want)
+		}
+	}
+}
+
+func TestRecreatedNamespaceHasNoIncidents(t *testing.T) {
+	c := newTestCluster(t)
+	create := func() { c.apply(&state.UpsertNamespace{At: c.at(), Namespace: &cluster.Namespace{Name: "prod"}}) }
+	create()
+	c.extra = []api.Problem{{ID: "sync", Title: "The sync failed", Namespace: "prod", Project: "shop"}}
+	c.expect("02:00- problem The sync failed")
+	c.extra = nil
+	c.apply(&state.DeleteNamespace{At: c.at(), Name: "prod"})
+	create()
+	if got := c.list(api.IncidentFilter{}).Incidents; len(got) > 0 {
+		t.Errorf("before the leader has looked: %+v", got)
+	}
+	if c.record(); len(readRecords(c.sn()).records) > 0 {
+		t.Error("the incident is still stored")
+	}
 }

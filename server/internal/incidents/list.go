@@ -16,18 +16,41 @@ import (
 // List returns the incidents that the filter selects and for which mayRead is true. Hidden counts the
 // other selected ones.
 func List(sn *state.Snapshot, f api.IncidentFilter, now time.Time, mayRead func(api.Incident) bool) api.IncidentList {
-	return readRecords(sn).list(f, now, mayRead)
+	h := readRecords(sn)
+	h.dropDeletedNamespaces(sn)
+	return h.list(f, h.nodesOf(sn, f), now, mayRead)
 }
 
-func (h history) list(f api.IncidentFilter, now time.Time, mayRead func(api.Incident) bool) api.IncidentList {
+// nodesOf returns the nodes on which the selected project or job runs, or has had an incident.
+func (h history) nodesOf(sn *state.Snapshot, f api.IncidentFilter) map[cluster.ID]bool {
+	nodes := map[cluster.ID]bool{}
+	if f.Project == "" && f.JobID == "" {
+		return nodes
+	}
+	for a := range sn.Allocs() {
+		if isAbout(f, jobIncident(a.Job)) {
+			nodes[a.NodeID] = true
+		}
+	}
+	for _, r := range h.records {
+		if selects(f, r.Incident) {
+			nodes[r.NodeID] = true
+		}
+	}
+	return nodes
+}
+
+// list also selects the upgrades and reboots of the given nodes.
+func (h history) list(f api.IncidentFilter, nodes map[cluster.ID]bool, now time.Time, mayRead func(api.Incident) bool) api.IncidentList {
 	list := api.IncidentList{Incidents: []api.Incident{}}
 	if !h.completeSince.IsZero() {
 		list.CompleteSince = later(h.completeSince, now.UTC().Add(-retention))
 	}
 	shown := map[string]record{}
 	for id, r := range h.records {
+		isContext := nodes[r.NodeID] && (r.Kind == api.IncidentUpgrade || r.Kind == api.IncidentReboot) && overlaps(f, r.Incident)
 		switch cause, hasCause := h.records[r.CausedBy]; {
-		case !selects(f, r.Incident):
+		case !isContext && !selects(f, r.Incident):
 		case !mayRead(r.Incident):
 			list.Hidden++
 		case hasCause && mayRead(cause.Incident):
@@ -53,10 +76,15 @@ func (h history) list(f api.IncidentFilter, now time.Time, mayRead func(api.Inci
 	return list
 }
 
-func selects(f api.IncidentFilter, i api.Incident) bool {
+func selects(f api.IncidentFilter, i api.Incident) bool { return overlaps(f, i) && isAbout(f, i) }
+
+func overlaps(f api.IncidentFilter, i api.Incident) bool {
+	return (i.End.IsZero() || !i.End.Before(f.Since)) && (f.Until.IsZero() || i.Start.Before(f.Until))
+}
+
+func isAbout(f api.IncidentFilter, i api.Incident) bool {
 	matches := func(wanted, value string) bool { return wanted == "" || wanted == value }
-	return (i.End.IsZero() || !i.End.Before(f.Since)) && (f.Until.IsZero() || i.Start.Before(f.Until)) && (f.NodeID.IsZero() || f.NodeID == i.NodeID) &&
-		matches(f.Namespace, i.Namespace) && matches(f.Project, i.Project) && matches(f.JobID, i.JobID)
+	return (f.NodeID.IsZero() || f.NodeID == i.NodeID) && matches(f.Namespace, i.Namespace) && matches(f.Project, i.Project) && matches(f.JobID, i.JobID)
 }
 
 // logsMargin is how much of the logs before and after an incident belongs to it.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
@@ -64,6 +65,7 @@ func observe(h history, in Input) history {
 	o := &observer{Input: in, history: h, series: map[string][]string{}, lasting: map[string]bool{}}
 	o.records = make(map[string]record, len(h.records))
 	maps.Copy(o.records, h.records)
+	o.dropDeletedNamespaces(in.Snapshot)
 	for id, r := range o.records {
 		if o.series[r.Series] = append(o.series[r.Series], id); r.isOpen() {
 			o.open++
@@ -105,6 +107,10 @@ func (o *observer) find(series string, at time.Time) (found record, ok bool) {
 // create returns a new incident, or false if it is not to be recorded.
 func (o *observer) create(series string, incident api.Incident) (record, bool) {
 	r := record{Incident: incident, Series: series, Last: incident.Start}
+	var exists bool
+	if r.NamespaceIndex, exists = namespaceIndex(o.Snapshot, r.Namespace); !exists {
+		return r, false
+	}
 	if r.isOpen() && o.open >= maxOpen || !r.isOpen() && o.Now.Sub(r.End) > lookback || o.isImplausible(r.Start) {
 		return r, false
 	}
@@ -176,7 +182,7 @@ func (o *observer) merge(all ...occurrence) {
 
 // jobIncident returns the fields that identify a job, or the parent of a launch.
 func jobIncident(job *cluster.Job) api.Incident {
-	id, project := cmp.Or(job.ParentID, job.ID), job.Meta[cluster.MetaComposeProject]
+	id, project := cmp.Or(job.ParentID, job.ID), syncjob.ProjectOf(job)
 	i := api.Incident{Object: id, Namespace: job.Namespace, Project: project, JobID: id}
 	if project != "" {
 		i.Object = project + "/" + strings.TrimPrefix(id, project+"-")

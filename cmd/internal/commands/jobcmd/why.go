@@ -28,6 +28,9 @@ func jobWhy(app *cli.App) *cli.Command {
 		Flags:   []cli.Flag{incidentlist.SinceFlag(), cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
 		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			key, err := resolveOwningJob(c, client, c.Args().First())
+			if cluster.CodeOf(err) == cluster.CodeNotFound {
+				return printFormerJob(c, client, err)
+			}
 			if err != nil {
 				return err
 			}
@@ -59,6 +62,25 @@ func jobWhy(app *cli.App) *cli.Command {
 			return nil
 		},
 	})
+}
+
+// printFormerJob prints the incidents that -since selects for a job that no longer exists. Without any, it
+// returns notFound.
+func printFormerJob(c *cli.Context, client *api.Client, notFound error) error {
+	id := c.Args().First()
+	history, err := incidentlist.Read(c, client, api.IncidentFilter{Namespace: c.Namespace(cluster.DefaultNamespace), JobID: id})
+	if err != nil {
+		return err
+	}
+	if history == nil || !slices.ContainsFunc(history.Incidents, func(i api.Incident) bool { return i.JobID == id }) {
+		return notFound
+	}
+	if c.WantsStructured() {
+		return c.PrintStructured(struct{ History *incidentlist.History }{history})
+	}
+	history.Print(c.Out)
+	c.Out.Line("Job %q no longer exists", id)
+	return nil
 }
 
 // resolveOwningJob resolves a job ID, an allocation ID or a service name to a job.
