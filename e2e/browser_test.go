@@ -62,7 +62,7 @@ func TestWebUI(t *testing.T) {
 	}
 	provider := signintest.New(t)
 	provider.Asks = true
-	runBrowserTests(t, nil, nestedTests{skip: projectBrowserTests, env: []string{
+	runBrowserTests(t, nil, nestedTests{skip: projectBrowserTests + "|" + nightBrowserTest, env: []string{
 		"CLUSTER_UI=" + address, "CLUSTER_UI_HTTPS=" + strings.Replace(encrypted, "http:", "https:", 1),
 		"CLUSTER_PROVIDER=" + provider.URL, "CLUSTER_ADDR=unix://" + w.socket("attic"),
 		"CLUSTER_BIN=" + w.cluster, "CLUSTER_BACKUP_IDENTITY=" + identity,
@@ -71,6 +71,9 @@ func TestWebUI(t *testing.T) {
 
 // projectBrowserTests need bridge networks and the usual ingress ports, so they run on a host of their own.
 const projectBrowserTests = "^TestProject"
+
+// nightBrowserTest is run by the script machines/night.txt.
+const nightBrowserTest = "^TestNight"
 
 // TestProjectsInBrowser runs the browser module's tests of projects on a host with one node.
 func TestProjectsInBrowser(t *testing.T) {

@@ -166,7 +166,7 @@ func machineCondition(name string) (bool, error) {
 		missing = fleet.MissingEngine()
 	case "aiosmtpd":
 		missing = exec.Command("/usr/bin/python3", "-c", "import aiosmtpd").Run()
-	case "age", "dnsmasq", "openssl", "busybox", "nginx", "docker-registry", "docker-compose", "helm", "kustomize", "nomad", "ntfy", "restic", "weed":
+	case "age", "dnsmasq", "openssl", "busybox", "chromium", "nginx", "docker-registry", "docker-compose", "helm", "kustomize", "nomad", "ntfy", "restic", "weed":
 		_, missing = exec.LookPath(name)
 	default:
 		return false, fmt.Errorf("unknown condition %q", name)

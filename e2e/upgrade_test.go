@@ -17,6 +17,11 @@ import (
 var variants = map[string]func() (path string, err error){
 	"9.9.9":      linkOnce("newer", ""),
 	"clock-skew": linkOnce("clock-skew", "-X github.com/cluster/cluster/server.skew=17520h"),
+	"browser-tests": sync.OnceValues(func() (string, error) {
+		path := filepath.Join(binaries.dir, "browser-tests")
+		_, err := runInRepository("go", "test", "-C", "e2e/browser", "-vet=off", "-ldflags=-s -w", "-c", "-o", path)
+		return path, err
+	}),
 	"mapwriter": sync.OnceValues(func() (string, error) {
 		path := filepath.Join(binaries.dir, "mapwriter")
 		_, err := runInRepository("env", "CGO_ENABLED=0", "go", "build", "-buildvcs=false", "-o", path, "./e2e/internal/cmd/mapwriter")
@@ -36,7 +41,7 @@ func linkOnce(name, ldflags string) func() (string, error) {
 
 // cmdBuild copies a variant of this tree, or the binary of a release, to a file.
 func cmdBuild(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, !neg && len(args) == 2, "build FILE 9.9.9|clock-skew|mapwriter|RELEASE")
+	usage(ts, !neg && len(args) == 2, "build FILE 9.9.9|clock-skew|browser-tests|mapwriter|RELEASE")
 	binary, isVariant := variants[args[1]]
 	if !isVariant {
 		binary = release(args[1]).binary
