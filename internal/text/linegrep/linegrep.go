@@ -15,6 +15,9 @@ import (
 type Matcher struct {
 	literal []byte // every matching line contains it
 	dfa     *dfa
+
+	matchesAll bool
+	visible    []byte // the buffer of VisibleLines
 }
 
 // Compile takes an expression in the syntax of package regexp. "" matches every line.
@@ -28,7 +31,7 @@ func Compile(expression string) (*Matcher, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Matcher{literal: requiredLiteral(parsed), dfa: newDFA(program)}, nil
+	return &Matcher{literal: requiredLiteral(parsed), dfa: newDFA(program), matchesAll: expression == ""}, nil
 }
 
 // requiredLiteral returns the longest text that it finds to be part of every match, or nil.

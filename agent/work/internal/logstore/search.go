@@ -289,7 +289,7 @@ func (m *merger) readBlock(c *cursor) error {
 	}
 	m.text = text
 	var times []logindex.Record // from that of the current line; nil until a line matches
-	for start, end := range m.matcher.Lines(text) {
+	for start, end := range m.matcher.VisibleLines(text) {
 		if times == nil {
 			if times, err = c.log.Times(block); err != nil {
 				return err

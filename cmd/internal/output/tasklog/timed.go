@@ -18,6 +18,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/text/linegrep"
 	"github.com/cluster/cluster/internal/text/logmerge"
 	"github.com/cluster/cluster/server/api"
 )
@@ -81,7 +82,7 @@ func (t *timedLog) emitLines(lines []byte, at int64) error {
 	t.last = max(t.last, at) // keep a stream's lines in order even if its clock jumps
 	prefix, chunk := t.prefix(t.label, at), logmerge.Chunk{At: t.last, To: t.to}
 	for line := range bytes.Lines(lines) {
-		if t.grep != nil && !t.grep.Match(line[:len(line)-1]) {
+		if t.grep != nil && !t.grep.Match(linegrep.AppendVisible(nil, line[:len(line)-1])) {
 			continue
 		}
 		chunk.Lines = append(append(chunk.Lines, prefix...), line...)
