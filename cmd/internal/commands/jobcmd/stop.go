@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -91,6 +92,9 @@ func splitRemovedJobs(c *cli.Context, client *api.Client) (inputs []string, remo
 	for _, input := range c.Args().Slice() {
 		key := cluster.JobKey{Namespace: c.Namespace(cluster.DefaultNamespace), ID: input}
 		switch _, _, err := client.Job(c.Ctx(), input, api.Query{Namespace: key.Namespace}); {
+		case cluster.CodeOf(err) == cluster.CodeNotFound && hasNoLogs(c, client, key):
+			return nil, nil, cluster.Errorf(cluster.CodeNotFound, "purge logs of job %q: namespace %q has neither that job nor logs of it, so nothing was deleted: "+
+				"specify a job's full ID, which for a Compose service is PROJECT-SERVICE", cli.TruncateInput(input), key.Namespace)
 		case cluster.CodeOf(err) == cluster.CodeNotFound:
 			c.Out.Line("Job %q does not exist in namespace %q, so only logs can remain", cli.TruncateInput(input), key.Namespace)
 			removed = append(removed, key)
@@ -101,6 +105,17 @@ func splitRemovedJobs(c *cli.Context, client *api.Client) (inputs []string, remo
 		}
 	}
 	return inputs, removed, nil
+}
+
+// hasNoLogs reports whether a complete search finds no trace of a job. It is false if the search fails.
+func hasNoLogs(c *cli.Context, client *api.Client, job cluster.JobKey) bool {
+	results, err := client.SearchLogs(c.Ctx(), api.LogSearch{Jobs: []string{job.ID}, Tail: 1}, api.Query{Namespace: job.Namespace})
+	if err != nil {
+		return false
+	}
+	defer results.Close()
+	_, err = results.Next()
+	return errors.Is(err, io.EOF) && len(results.Gaps()) == 0
 }
 
 // purgeLogs deletes the logs of jobs that no longer exist. It fails if a node may still have some.
