@@ -37,7 +37,7 @@ type Incident struct {
 	End      time.Time `json:",omitzero"` // zero while it lasts; equal to Start if it had no duration
 	// Count is how often it happened between Start and End, such as the exits of a crash loop.
 	Count int
-	// CauseTime is when Cause happened, if that is a task's failure.
+	// CauseTime is set if Cause is a task's failure. That run's output is before it, and the next run's after it.
 	CauseTime time.Time `json:",omitzero"`
 	Title     string    // such as "shop/db down"
 	Cause     string    `json:",omitempty"` // such as "killed at its memory limit of 512 MiB"
@@ -54,6 +54,7 @@ type Incident struct {
 	Project   string     `json:",omitempty"` // also set for the jobs of a project
 	JobID     string     `json:",omitempty"` // for a launch or a dispatched job, its parent
 	Task      string     `json:",omitempty"`
+	AllocID   cluster.ID `json:",omitzero"` // in which Cause happened
 	VolumeID  cluster.ID `json:",omitzero"`
 	NodeID    cluster.ID `json:",omitzero"`
 	NodeName  string     `json:",omitempty"`

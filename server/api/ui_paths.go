@@ -26,9 +26,10 @@ type LogPage struct {
 	Namespace    string // "" is the default namespace
 	Job          string
 	Project      string
-	Task         string    // "" selects all tasks
-	Since, Until time.Time // the zero time leaves that end open
-	Grep         string    // a regular expression; "" selects all lines
+	Task         string     // "" selects all tasks
+	Alloc        cluster.ID // zero selects all allocations
+	Since, Until time.Time  // the zero time leaves that end open
+	Grep         string     // a regular expression; "" selects all lines
 }
 
 // Path returns the page's path, with its query.
@@ -38,6 +39,9 @@ func (p LogPage) Path() string {
 		if value != "" {
 			query.Set(name, value)
 		}
+	}
+	if !p.Alloc.IsZero() {
+		query.Set("alloc", p.Alloc.String())
 	}
 	for name, t := range map[string]time.Time{"since": p.Since, "until": p.Until} {
 		if !t.IsZero() {

@@ -258,7 +258,7 @@ func incidentLink(i api.Incident, mayReadLogs bool) pageLink {
 	}
 	switch {
 	case !i.CauseTime.IsZero():
-		logs.Task, logs.Since, logs.Until = i.Task, i.CauseTime.Add(-time.Hour), i.CauseTime.Add(time.Second)
+		logs.Alloc, logs.Task, logs.Since, logs.Until = i.AllocID, i.Task, i.CauseTime.Add(-time.Hour), i.CauseTime
 	case !i.End.IsZero():
 		logs.Until = i.End.Add(time.Minute)
 	}

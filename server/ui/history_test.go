@@ -54,13 +54,13 @@ func TestPagesChartTheRangeWithItsIncidents(t *testing.T) {
 		w.populate()
 		w.allow(api.ReadLogs)
 		w.responses["GET /v1/job/x"].(*cluster.Job).ParentID = ""
-		lastOutput := api.LogPage{Job: "shop-db", Task: "db", Since: lastNight.Add(-time.Hour), Until: lastNight.Add(time.Second)}.Path()
+		lastOutput := api.LogPage{Job: "shop-db", Task: "db", Since: lastNight.Add(-time.Hour), Until: lastNight}.Path()
 		node := cluster.ID{7}.String()
 		for page, filter := range map[string]string{"/ui/jobs/x@default": "job=x", "/ui/projects/x@default": "project=x", "/ui/clients/" + node: "node_id=" + node} {
 			for _, path := range []string{page, page + "/curves"} {
 				got := w.get(path + "?range=7d")
 				checkContains(t, path, got.Body.String(), "mean 4 MiB, peak 400 MiB", `class="area" d="M37 75V0H62V75Z"`,
-					`class="span" d="M50 -3H100"`, `class="span" d="M300 -3H600"`, "shop/db down", ", for 2 h, 3 times", ", ongoing",
+					`class="span" d="M50 -3H100"`, `class="span" d="M300 -3H600"`, "shop/db down", ", 3 times in 2 h", ", ongoing",
 					`<a href="`+lastOutput+`" aria-label="Logs of shop/db down"`, "are missing: it is down", "record of incidents begins",
 					`?range=7d#charts" aria-current`, `/curves?range=7d"`)
 				checkContains(t, "the query for incidents", w.sent["GET "+api.IncidentsList.Path], filter, "since="+url.QueryEscape("1999-12-25T00:00:00Z"))
@@ -118,6 +118,8 @@ func TestIncidentLinks(t *testing.T) {
 	}{
 		{api.Incident{Project: "shop", Start: lastNight, End: lastNight}, true, api.LogPage{Project: "shop", Since: lastNight.Add(-5 * time.Minute), Until: lastNight.Add(time.Minute)}.Path()},
 		{api.Incident{JobID: "web", Start: lastNight}, true, api.LogPage{Job: "web", Since: lastNight.Add(-5 * time.Minute)}.Path()},
+		{api.Incident{JobID: "web", Task: "app", AllocID: cluster.ID{9}, CauseTime: lastNight}, true,
+			api.LogPage{Job: "web", Task: "app", Alloc: cluster.ID{9}, Since: lastNight.Add(-time.Hour), Until: lastNight}.Path()},
 		{api.Incident{JobID: "web"}, false, ""},
 		{api.Incident{NodeID: cluster.ID{7}}, true, api.NodePage(cluster.ID{7})},
 	} {

@@ -71,6 +71,11 @@ func parseLogSelection(q url.Values) (s logSelection, err error) {
 	if s.Job == "" && s.Project == "" {
 		return s, cluster.Errorf(cluster.CodeInvalid, "The URL names no job or project. Open the logs from the page of one.")
 	}
+	if text := q.Get("alloc"); text != "" {
+		if s.Alloc, err = cluster.ParseID(text); err != nil {
+			return s, cluster.Errorf(cluster.CodeInvalid, "%.40q is not a full allocation ID.", text)
+		}
+	}
 	if s.Since, err = parseLogTime(q.Get("since")); err == nil {
 		s.Until, err = parseLogTime(q.Get("until"))
 	}
@@ -107,7 +112,7 @@ type logChoice struct{ Label, Value string }
 // logSearch returns the selection's search, and the project's services or the job's tasks. Logs outlive
 // their job, so it works without them.
 func (pr *pageRequest) logSearch(ctx context.Context, s logSelection) (search api.LogSearch, choices []logChoice) {
-	search = api.LogSearch{Project: s.Project, Task: s.Task, Stream: s.Stream, Grep: s.Grep}
+	search = api.LogSearch{Project: s.Project, Task: s.Task, Alloc: s.Alloc, Stream: s.Stream, Grep: s.Grep}
 	if s.Job != "" {
 		search.Jobs = []string{s.Job}
 	}
@@ -227,7 +232,7 @@ func newLogsPage(s logSelection) (logsPage, pageInfo) {
 		p.SinceField = s.Since.Format(timeFieldLayout)
 	}
 	if !s.Until.IsZero() {
-		p.UntilField = s.Until.Format(timeFieldLayout)
+		p.UntilField = s.Until.Add(time.Second - 1).Format(timeFieldLayout)
 	}
 	return p, pageInfo{title: "Logs of " + p.Owner.Label, section: section}
 }

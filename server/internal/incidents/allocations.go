@@ -93,7 +93,8 @@ func (o *observer) reboots(a *cluster.Allocation, t *cluster.TaskState) (found [
 func (o *observer) failure(a *cluster.Allocation, task string, e *cluster.TaskEvent, completions map[cluster.JobKey][]time.Time) occurrence {
 	i, g := jobIncident(a.Job), a.Group()
 	i.Kind, i.Severity, i.Task, i.NodeID, i.NodeName = api.IncidentExit, api.SeverityWarning, task, a.NodeID, a.NodeName
-	i.Start, i.CauseTime, i.Cause = fromNanos(e.Time), fromNanos(e.Time), describeFailure(a, g.Task(task), e)
+	i.Start, i.CauseTime, i.Cause = fromNanos(e.Time), endOfOutput(a.Task(task), e), describeFailure(a, g.Task(task), e)
+	i.AllocID = a.ID
 	if e.Details != nil && e.Details.OOMKilled {
 		i.Kind = api.IncidentOOMKill
 	}
@@ -131,6 +132,18 @@ func (o *observer) failure(a *cluster.Allocation, task string, e *cluster.TaskEv
 	}
 	i.Title = subject(i) + outcome
 	return occurrence{strings.Join([]string{"task", i.Namespace, i.JobID, a.TaskGroup, task}, "/"), i}
+}
+
+// endOfOutput returns a time just after the output of a failed run. Output can reach the log after the exit, but
+// not after the node has decided on the restart.
+func endOfOutput(t *cluster.TaskState, failure *cluster.TaskEvent) time.Time {
+	end := fromNanos(failure.Time).Add(2 * time.Second)
+	for _, e := range t.Events {
+		if e.Type == cluster.EventRestarting && e.Time >= failure.Time {
+			end = earlier(end, fromNanos(e.Time))
+		}
+	}
+	return end.Truncate(time.Millisecond).Add(time.Millisecond)
 }
 
 // isDismissed reports whether a user has stopped a launch, or it no longer exists.

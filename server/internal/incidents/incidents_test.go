@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/problems"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -29,7 +30,7 @@ func TestOOMKillLastsUntilTheTaskRunsAgain(t *testing.T) {
 	c.report(a, started)
 	const line = "02:14-02:16 oom-kill shop/db down: killed at its memory limit of 512 MiB x2"
 	got := c.expect(line)[0]
-	if want := "cluster job logs -until 2030-01-10T02:14:02Z -tail 20 -task main shop-db"; got.LogsCommand != want || got.NodeName != "a" || got.Project != "shop" {
+	if want := "cluster job logs -until 2030-01-10T02:14:00.004Z -tail 20 -alloc " + a.String() + " -task main shop-db"; got.LogsCommand != want || got.NodeName != "a" || got.Project != "shop" {
 		t.Errorf("got %+v, want the command %s", got, want)
 	}
 	c.apply(&state.DeregisterJob{At: c.at(), Namespace: job.Namespace, ID: job.ID, Purge: true})
@@ -98,7 +99,7 @@ func TestReplicasShareAnIncidentThatEndsWithTheLast(t *testing.T) {
 	c.pass(time.Minute)
 	c.report(b, started)
 	if got := c.expect("02:00- exit it's web failed: exited with code 1 x2")[0]; got.Severity != api.SeverityWarning ||
-		got.LogsCommand != "cluster job logs -until 2030-01-10T02:00:02Z -tail 20 -task main "+cluster.ShellWord("it's web") {
+		got.LogsCommand != "cluster job logs -until 2030-01-10T02:00:00.007Z -tail 20 -alloc "+b.String()+" -task main "+cluster.ShellWord("it's web") {
 		t.Errorf("got %+v", got)
 	}
 	c.pass(time.Minute)
@@ -429,4 +430,21 @@ func TestRecreatedNamespaceHasNoIncidents(t *testing.T) {
 	if c.record(); len(readRecords(c.sn()).records) > 0 {
 		t.Error("the incident is still stored")
 	}
+}
+
+func TestProblemWithAnotherCauseAndLaterRebootAreIncidentsOfTheirOwn(t *testing.T) {
+	c := newTestCluster(t)
+	a := c.start(c.submit(newJob("web", cluster.JobTypeService, 1)), cluster.Placement{NodeID: nodeA})
+	for _, node := range []cluster.ID{nodeB, nodeA} {
+		down := api.Problem{ID: problems.NodeDownID(node), Title: "down"}
+		for _, c.extra = range [][]api.Problem{{down, {ID: "quorum", Title: "at risk without " + node.Short(), CausedBy: down.ID}}, nil} {
+			c.pass(time.Minute)
+			c.record()
+		}
+	}
+	c.pass(2 * time.Minute)
+	c.report(a, cluster.TaskEvent{Type: cluster.EventRestarting, Details: &cluster.EventDetails{Message: cluster.HostRebooted}}, started)
+	c.expect("02:01-02:02 problem down", "  02:01-02:02 problem at risk without 0b000000",
+		"02:03-02:04 problem down", "  02:03-02:04 problem at risk without 0a000000",
+		"02:06-02:06 reboot Node a rebooted or was shut down")
 }

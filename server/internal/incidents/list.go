@@ -110,8 +110,8 @@ func logsCommand(i api.Incident) string {
 		words = append(words, "-namespace="+cluster.ShellWord(i.Namespace))
 	}
 	switch {
-	case !i.CauseTime.IsZero(): // output can reach the log just after the exit
-		words = append(words, "-until", i.CauseTime.Add(2*time.Second).Format(time.RFC3339), "-tail 20 -task", cluster.ShellWord(i.Task))
+	case !i.CauseTime.IsZero():
+		words = append(words, "-until", i.CauseTime.Format(time.RFC3339Nano), "-tail 20 -alloc", i.AllocID.String(), "-task", cluster.ShellWord(i.Task))
 	case i.End.IsZero():
 		words = append(words, "-since", since.Format(time.RFC3339))
 	default:

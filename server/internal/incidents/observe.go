@@ -160,7 +160,7 @@ func (o *observer) merge(all ...occurrence) {
 		case one.Start.After(r.Last):
 			r.Last, r.Count = one.Start, r.Count+1
 			if one.Kind == api.IncidentOOMKill || r.Kind != api.IncidentOOMKill { // an OOM kill explains the exits after it
-				r.Kind, r.Cause, r.CauseTime, r.NodeID, r.NodeName = one.Kind, one.Cause, one.CauseTime, one.NodeID, one.NodeName
+				r.Kind, r.Cause, r.CauseTime, r.AllocID, r.NodeID, r.NodeName = one.Kind, one.Cause, one.CauseTime, one.AllocID, one.NodeID, one.NodeName
 			}
 			if r.Severity != api.SeverityCritical {
 				r.Severity, r.Title = one.Severity, one.Title

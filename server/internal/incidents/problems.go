@@ -14,7 +14,7 @@ import (
 
 func problemSeries(id string) string { return "problem/" + id }
 
-// observeProblems records the selected problems. One that returns after its end counts once more.
+// observeProblems records the selected problems. One that returns for the same cause counts once more.
 func (o *observer) observeProblems(selects func(api.Problem) bool) {
 	for _, p := range o.Problems {
 		if !selects(p) || p.Code == api.ProblemDeploymentFailed { // the deployment has its own incident
@@ -24,8 +24,9 @@ func (o *observer) observeProblems(selects func(api.Problem) bool) {
 		if !(found && r.isOpen()) && o.repeatsFailure(p) {
 			continue
 		}
+		cause, _ := o.find(problemSeries(p.CausedBy), o.Now)
 		switch {
-		case !found:
+		case !found, !r.isOpen() && r.CausedBy != cause.ID:
 			if r, found = o.create(problemSeries(p.ID), o.problemIncident(p)); !found {
 				continue
 			}
@@ -36,7 +37,7 @@ func (o *observer) observeProblems(selects func(api.Problem) bool) {
 		if r.Title == "" || r.Severity != api.SeverityCritical && p.Severity == api.SeverityCritical {
 			r.Code, r.Severity, r.Title, r.Cause = p.Code, p.Severity, p.Title, p.Detail
 		}
-		if cause, found := o.find(problemSeries(p.CausedBy), o.Now); found && r.CausedBy == "" && cause.CausedBy == "" {
+		if r.CausedBy == "" && cause.CausedBy == "" {
 			r.CausedBy = cause.ID
 		}
 		o.put(r)
@@ -88,8 +89,11 @@ func (o *observer) repeatsFailure(p api.Problem) bool {
 	return slices.Contains(failureCauses, d.Code)
 }
 
-// nodeDownIncident returns the ID of the incident in which the node was down at or near a time, or "".
+// nodeDownIncident returns the ID of the incident in which the node was down at or just before a time, or "".
 func (o *observer) nodeDownIncident(node cluster.ID, at time.Time) string {
 	r, _ := o.find(problemSeries(problems.NodeDownID(node)), at)
+	if at.Before(r.Start) || !r.isOpen() && at.Sub(r.End) > pollInterval {
+		return ""
+	}
 	return r.ID
 }

@@ -25,7 +25,7 @@ func allocLogs(app *cli.App, name string) *cli.Command {
 		Name: name, Short: "print a task's logs", Args: "ID [TASK]", MaxArgs: 2,
 		Long: "Prints standard output by default. With only -f, it follows both streams and writes each to the\n" +
 			"matching local stream. If the agent is briefly unavailable, following resumes at the same\n" +
-			"position. After garbage collection, the node serves the logs from its archive.\n\n" +
+			"position. For an allocation that the servers no longer list, use `cluster job logs -alloc`.\n\n" +
 			"With -since, -until, -grep or -timestamps, it prints both streams in time order.\n" + tasklog.TimeHelp,
 		Example: "cluster alloc logs 8d3c1f7a\ncluster alloc logs -f -tail 20 8d3c1f7a web\ncluster alloc logs -stderr -job web\n" +
 			"cluster alloc logs -since 10m -timestamps 8d3c1f7a",

@@ -3,6 +3,9 @@
 package jobcmd
 
 import (
+	"fmt"
+
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/server/api"
@@ -23,6 +26,7 @@ func jobLogs(app *cli.App) *cli.Command {
 			&cli.GenericFlag{Name: "tail", Value: &cli.LineCountValue{DefaultCount: tasklog.DefaultTailLines}, Usage: "start with the last `N` lines of each log (10 if N is omitted)"},
 			&cli.GenericFlag{Name: "n", Value: &cli.LineCountValue{DefaultCount: tasklog.DefaultTailLines}, Usage: "same as -tail `N`"},
 			&cli.StringFlag{Name: "group", Usage: "show only allocations of group `NAME`"},
+			&cli.StringFlag{Name: "alloc", Usage: "show only the allocation with this full `ID`, as an incident names it"},
 			&cli.StringFlag{Name: "task", Usage: "show only task `NAME`"},
 			&cli.BoolFlag{Name: "stdout", Usage: "show only standard output"},
 			&cli.BoolFlag{Name: "stderr", Usage: "show only standard error"},
@@ -45,6 +49,11 @@ func jobLogs(app *cli.App) *cli.Command {
 				task = c.Args().Get(1)
 			}
 			l := &tasklog.JobStreamer{Client: client, Key: key, Group: c.String("group"), Task: task, Tail: tail, Out: c.Out, Notes: c.App.Stderr}
+			if text := c.String("alloc"); text != "" {
+				if l.Alloc, err = cluster.ParseID(text); err != nil {
+					return fmt.Errorf("read flag -alloc %q: expected a full allocation ID; `cluster alloc logs` takes a prefix", cli.TruncateInput(text))
+				}
+			}
 			if !c.Bool("stderr") || c.Bool("stdout") {
 				l.Streams = append(l.Streams, tasklog.Stream{Name: "stdout", To: c.App.Stdout})
 			}

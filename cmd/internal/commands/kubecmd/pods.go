@@ -74,7 +74,7 @@ func (s *session) findPods(target string) (found []*kubedeploy.Workload, _ error
 	case len(found) > 0:
 		return found, nil
 	case exists || target == "":
-		return nil, cluster.Errorf(cluster.CodeNotFound, "found no pods: see `cluster kube get -n %s`", namespace)
+		return nil, cluster.Errorf(cluster.CodeNotFound, "found no pods: see `cluster kube get -n %s`; `cluster job logs -since 24h JOB` has the logs of earlier ones", namespace)
 	}
 	return nil, errNotFound(ref, namespace)
 }

@@ -66,11 +66,11 @@ func (h *History) Print(o *cli.Output) {
 		if color := map[api.Severity]string{api.SeverityCritical: red, api.SeverityWarning: yellow}[i.Severity]; color != "" {
 			title = o.Paint(color, title)
 		}
+		if i.Count > 1 {
+			title += fmt.Sprintf(" %d times", i.Count)
+		}
 		if i.Cause != "" {
 			title += ": " + termfmt.OneLine(i.Cause)
-		}
-		if i.Count > 1 {
-			title += fmt.Sprintf(" (%d times)", i.Count)
 		}
 		if i.User != "" {
 			title += " (by " + termfmt.OneLine(i.User) + ")"

@@ -36,9 +36,10 @@ type Stream struct {
 type JobStreamer struct {
 	Client      *api.Client
 	Key         cluster.JobKey
-	Parent      string // of the launch Key, if a search includes the other launches; otherwise ""
-	Group, Task string // "" means all
-	Tail        int    // initial lines per log; negative means all
+	Parent      string     // of the launch Key, if a search includes the other launches; otherwise ""
+	Group, Task string     // "" means all
+	Alloc       cluster.ID // zero means all
+	Tail        int        // initial lines per log; negative means all
 	Streams     []Stream
 	Out         *cli.Output
 	Notes       io.Writer
@@ -55,7 +56,7 @@ type JobStreamer struct {
 func (s *JobStreamer) matches(a api.AllocListStub) bool {
 	_, has := a.TaskStates[s.Task]
 	return (s.Group == "" || a.TaskGroup == s.Group) && (s.Task == "" || has) && len(a.TaskStates) > 0 &&
-		(s.Selects == nil || s.Selects(a))
+		(s.Alloc.IsZero() || s.Alloc == a.ID) && (s.Selects == nil || s.Selects(a))
 }
 
 // selectAllocs returns the allocations to read: the running ones, or else the newest for each

@@ -16,7 +16,7 @@ import (
 
 // TimeHelp is the part of the help that the logs commands share.
 const TimeHelp = "TIME is a duration before now (10m, 2h, 3d), an RFC 3339 time (2026-03-01T12:00:00Z), a local\n" +
-	"date and time (2026-03-01T12:00, 2026-03-01) or a Unix timestamp."
+	"time or date (02:14, 2026-03-01T12:00, 2026-03-01) or a Unix timestamp."
 
 // SearchHelp describes the flags that search.
 const SearchHelp = "-since, -until and -grep search all the logs that the nodes have kept, including those of replaced\n" +
@@ -118,6 +118,15 @@ func ParseTime(text string, now time.Time) (int64, error) {
 	var ago cli.TTLValue
 	if ago.Set(text) == nil {
 		return clamp(now.Add(-time.Duration(ago))), nil
+	}
+	for _, layout := range []string{"15:04", "15:04:05"} { // the last time that the clock showed it
+		if t, err := time.Parse(layout, text); err == nil {
+			at := time.Date(now.Year(), now.Month(), now.Day(), t.Hour(), t.Minute(), t.Second(), 0, now.Location())
+			if at.After(now) {
+				at = at.AddDate(0, 0, -1)
+			}
+			return clamp(at), nil
+		}
 	}
 	for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02T15", "2006-01-02"} {
 		for _, zone := range []string{"Z07:00", ""} {

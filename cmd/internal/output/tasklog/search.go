@@ -188,7 +188,7 @@ func (s JobSet) search(c *cli.Context, r Range, follow bool) (*backlogSearch, er
 		return nil, nil
 	}
 	first := all[0]
-	q := api.LogSearch{Project: s.Project, Group: first.Group, Task: first.Task}
+	q := api.LogSearch{Project: s.Project, Group: first.Group, Task: first.Task, Alloc: first.Alloc}
 	if len(first.Streams) == 1 {
 		q.Stream = first.Streams[0].Name
 	}
