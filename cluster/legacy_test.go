@@ -125,9 +125,9 @@ func TestErrorReasonCrossesHTTP(t *testing.T) {
 		"read x: it is encrypted, and needs the age identity of y": ErrorIdentityRequired,
 		`resolve image "x": not found`:                             ErrorImageUnresolved,
 		`task "t" has no memory limit (memory_hard_limit = -1)`:    ErrorUnlimitedMemory,
-		"invalid acl token":                                        ErrorMalformedToken,
-		"404 page not found":                                       ErrorUnknownRoute,
-		"node not found":                                           "",
+		"invalid acl token":  ErrorMalformedToken,
+		"404 page not found": ErrorUnknownRoute,
+		"node not found":     "",
 	} {
 		header := map[string][]string{}
 		if got := ResponseReason(header, released); got != want {

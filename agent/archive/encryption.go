@@ -45,6 +45,7 @@ func (r Recipients) parse() (keys []age.Recipient, err error) {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "there are %d recipients, and the limit is %d", len(r), MaxRecipients)
 	}
 	for i, text := range r {
+		//lint:ignore SA1019 recipients are X25519 keys, which users and older releases have
 		key, err := age.ParseX25519Recipient(text)
 		switch upper := strings.ToUpper(text); {
 		case err == nil:
@@ -113,6 +114,7 @@ type Identities struct{ keys []age.Identity }
 
 // GenerateKey returns a new key pair, for a temporary file that only this process can read.
 func GenerateKey() (Recipients, Identities, error) {
+	//lint:ignore SA1019 recipients are X25519 keys, which users and older releases have
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, Identities{}, err

@@ -29,6 +29,7 @@ func must[T any](value T, err error) T {
 }
 
 func newKeyPair() (Recipients, Identities) {
+	//lint:ignore SA1019 backups use X25519 keys
 	key := must(age.GenerateX25519Identity())
 	return Recipients{key.Recipient().String()}, Identities{[]age.Identity{key}}
 }

@@ -90,6 +90,7 @@ func TestNomadCLIFieldsArePresent(t *testing.T) {
 	alloc := waitRunning(t, client, id)
 
 	wantComplete(t, "allocation", alloc, nil)
+	//lint:ignore SA1019 older clients read these fields
 	total, own := alloc.Resources, alloc.TaskResources["main"]
 	if *total.CPU != 70 || *total.MemoryMB != 40 || *total.DiskMB != 300 || own == nil || *own.CPU != 70 || *own.MemoryMB != 40 {
 		t.Errorf("allocation resources %+v, task resources %+v; want 70 MHz and 40 MB", total, own)
@@ -144,6 +145,7 @@ func TestNomadCLIFieldsArePresent(t *testing.T) {
 	used := 0
 	for _, a := range allocs {
 		if a.ClientStatus == api.AllocClientStatusRunning {
+			//lint:ignore SA1019 older clients read this field
 			used += *a.Resources.CPU
 		}
 	}

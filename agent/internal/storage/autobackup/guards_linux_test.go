@@ -104,6 +104,7 @@ func TestSnapshotExpiresOnlyAfterItsSuccessorIsSaved(t *testing.T) {
 }
 
 func TestBackupWithoutChecksumIsNotDeletedAsDamaged(t *testing.T) {
+	//lint:ignore SA1019 backups use X25519 keys
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)

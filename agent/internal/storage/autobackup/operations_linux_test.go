@@ -86,6 +86,7 @@ func wantError(t *testing.T, err error, text string) {
 
 func TestRequestedRestoreReadsOnlyTheVolumesBackups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		//lint:ignore SA1019 backups use X25519 keys
 		key, _ := age.GenerateX25519Identity()
 		s := newFakeVolumeStore(t, config.VolumeBackup{To: t.TempDir(), Interval: time.Hour, Keep: 1, Recipients: []string{key.Recipient().String()}})
 		op, err := s.CreateStoredBackup(t.Context(), s.volume.ID)

@@ -245,6 +245,7 @@ func TestFailedDeletionIsNotRetriedEarly(t *testing.T) {
 }
 
 func TestCronBackupsCatchUpOnceAndExpireWithPlainOnes(t *testing.T) {
+	//lint:ignore SA1019 backups use X25519 keys
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)

@@ -25,7 +25,9 @@ func TestEncryptedVolumeBackupsNeedTheirIdentity(t *testing.T) {
 		}
 		return filepath.Join(keys, name)
 	}
+	//lint:ignore SA1019 backups use X25519 keys
 	key, _ := age.GenerateX25519Identity()
+	//lint:ignore SA1019 backups use X25519 keys
 	other, _ := age.GenerateX25519Identity()
 	public, keyFile, otherFile := key.Recipient().String(), write("key", key.String()), write("other", other.String())
 	var stream bytes.Buffer
