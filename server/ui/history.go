@@ -244,7 +244,7 @@ func (s *historySection) addIncidents(list *api.IncidentList, axis timeAxis, may
 }
 
 // incidentLink leads to the logs of an incident's time, or else to its node. For a task's failure,
-// the logs end with that task's last output.
+// the logs end with that task's last output. Otherwise they open at the incident's start.
 func incidentLink(i api.Incident, mayReadLogs bool) pageLink {
 	if !mayReadLogs || i.JobID == "" && i.Project == "" {
 		if i.NodeID.IsZero() {
@@ -259,10 +259,11 @@ func incidentLink(i api.Incident, mayReadLogs bool) pageLink {
 	switch {
 	case !i.CauseTime.IsZero():
 		logs.Alloc, logs.Task, logs.Since, logs.Until = i.AllocID, i.Task, i.CauseTime.Add(-time.Hour), i.CauseTime
+		return pageLink{"Logs", logs.Path()}
 	case !i.End.IsZero():
 		logs.Until = i.End.Add(time.Minute)
 	}
-	return pageLink{"Logs", logs.Path()}
+	return pageLink{"Logs", logSelection{LogPage: logs}.url("around", logCursor{time: i.Start.UnixNano()}.String())}
 }
 
 // historyPage has only the history section. The script polls it.

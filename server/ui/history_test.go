@@ -111,13 +111,14 @@ func TestChartCombinesTheSmallestServices(t *testing.T) {
 }
 
 func TestIncidentLinks(t *testing.T) {
+	atStart := "&around=" + logCursor{time: lastNight.UnixNano()}.String()
 	for _, c := range []struct {
 		incident    api.Incident
 		mayReadLogs bool
 		want        string
 	}{
-		{api.Incident{Project: "shop", Start: lastNight, End: lastNight}, true, api.LogPage{Project: "shop", Since: lastNight.Add(-5 * time.Minute), Until: lastNight.Add(time.Minute)}.Path()},
-		{api.Incident{JobID: "web", Start: lastNight}, true, api.LogPage{Job: "web", Since: lastNight.Add(-5 * time.Minute)}.Path()},
+		{api.Incident{Project: "shop", Start: lastNight, End: lastNight}, true, api.LogPage{Project: "shop", Since: lastNight.Add(-5 * time.Minute), Until: lastNight.Add(time.Minute)}.Path() + atStart},
+		{api.Incident{JobID: "web", Start: lastNight}, true, api.LogPage{Job: "web", Since: lastNight.Add(-5 * time.Minute)}.Path() + atStart},
 		{api.Incident{JobID: "web", Task: "app", AllocID: cluster.ID{9}, CauseTime: lastNight}, true,
 			api.LogPage{Job: "web", Task: "app", Alloc: cluster.ID{9}, Since: lastNight.Add(-time.Hour), Until: lastNight}.Path()},
 		{api.Incident{JobID: "web"}, false, ""},
