@@ -285,6 +285,8 @@ func (p *tab) checkKeyboard(name string) {
 	// the focus.
 	const begin = `(() => {
 		const ends = ["begin", "end"].map(text => Object.assign(document.createElement("button"), {textContent: text}));
+		// A live update can add elements behind the focus, which the walk has then already passed.
+		for (const element of document.body.querySelectorAll("*")) element.wasOnPage = true;
 		document.body.prepend(ends[0]);
 		document.body.append(ends[1]);
 		ends[0].focus();
@@ -297,7 +299,7 @@ func (p *tab) checkKeyboard(name string) {
 			const page = link => link.getAttribute("href")?.split("?")[0];
 			const isDuplicate = element => element.matches(".plot[aria-hidden] a") &&
 				all.some(other => other.reached && other.closest("section") === element.closest("section") && page(other) === page(element));
-			const missed = all.filter(element => element.checkVisibility() && !isDuplicate(element) && !element.disabled && !element.reached && !["begin", "end"].includes(element.textContent));
+			const missed = all.filter(element => element.wasOnPage && element.checkVisibility() && !isDuplicate(element) && !element.disabled && !element.reached);
 			return ["end", ...missed.map(element => "the key Tab does not reach " + element.outerHTML.slice(0, 200))];
 		}
 		const style = getComputedStyle(element), seen = element.reached;
