@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"crypto/sha256"
+	"crypto/x509"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -21,6 +22,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -151,6 +153,30 @@ func (f *fleet) enroll(n *fleetNode) {
 	must(nil, link.WriteKeyring(n.dir.Identity(), ring))
 	must(nil, link.WriteServers(n.dir.Identity(), []link.ServerAddress{{ID: first.id,
 		Address: netip.AddrPortFrom(first.host, 4647).String(), Gossip: gossipAddr(first.host).String()}}))
+	if n.role == pki.RoleServer {
+		f.admitServer(n, must(x509.MarshalPKIXPublicKey(public)))
+	}
+}
+
+// admitServer makes a server a member. Only a member gets the CA key, and with it a vote.
+func (f *fleet) admitServer(n *fleetNode, publicKey []byte) {
+	leader := f.nodes[0].agent.server
+	for deadline := time.Now().Add(time.Minute); !leader.Leadership().Self && time.Now().Before(deadline); {
+		<-time.After(10 * time.Millisecond)
+	}
+	created, err := leader.MakeToken(f.t.Context(), "", api.JoinTokenRequest{Role: string(n.role)})
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	token, err := link.ParseToken(created.Token)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	hash := sha256.Sum256(token.Secret[:])
+	admission := &server.Admission{Node: n.id, Name: n.name, Role: n.role, Token: token.Name(), Hash: hash[:], Key: publicKey}
+	if _, err := leader.Admit(f.t.Context(), admission); err != nil {
+		f.t.Fatal(err)
+	}
 }
 
 // start opens the agent as `cluster agent` does, and runs it until stop is called.

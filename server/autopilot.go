@@ -29,9 +29,11 @@ const (
 	// A single leader must observe it as dead for the whole time, by its monotonic clock, because
 	// wall clocks jump.
 	deadServerTimeout = 24 * time.Hour
-	// lagCheckInterval is the time between checks of lagging servers.
-	lagCheckInterval = 250 * time.Millisecond
 )
+
+// lagCheckBackoff is the time between checks of the non-voters that cannot be promoted yet. It starts
+// over after each change, because a new server is usually ready within milliseconds.
+var lagCheckBackoff = timeutil.Backoff{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond}
 
 // changeBackoff is the delay before a failed change of the Raft configuration is repeated.
 var changeBackoff = timeutil.Backoff{Min: 500 * time.Millisecond, Max: time.Minute}
@@ -46,6 +48,7 @@ type autopilot struct {
 	epochs       *epochStore
 	leadership   func() Leadership   // see [Server.Leadership]
 	otherServers func() []cluster.ID // returns all other known servers, in Raft or not
+	hasCAKey     func() bool         // reports whether this server has the CA key
 	rejoined     chan struct{}       // has capacity 1; signaled when a server has rejoined as a non-voter
 }
 
@@ -58,7 +61,7 @@ type raftPeer struct {
 	left      bool          // it left, or was removed from the cluster
 	backoffOp membershipOp  // the rejected change that is backing off
 	deadFor   time.Duration // how long this leader has observed it as dead
-	caughtUp  bool          // it is alive and does not lag far behind
+	caughtUp  bool          // it is alive, does not lag far behind, and does not await the CA key
 }
 
 // membershipChange is one change of the Raft configuration.
@@ -227,20 +230,22 @@ func (ap *autopilot) reconcilePeers(ctx context.Context) error {
 		return nil
 	}
 	gone, stable, start := deadSince{}, caughtUpSince{}, time.Now() // monotonic, so unaffected by clock jumps
-	backoffs, warned := changeBackoffs{}, map[cluster.ID]bool{}
+	backoffs, warned, lagDelay := changeBackoffs{}, map[cluster.ID]bool{}, time.Duration(0)
 	for ctx.Err() == nil {
 		changed, snapshot := ap.nodes.membersChanged(), ap.state.snapshot()
 		config, err := AutopilotConfig(snapshot)
 		if err != nil {
 			return err
 		}
-		peers, next, err := ap.listPeers(ctx, config.MaxTrailingLogs)
+		peers, err := ap.listPeers()
 		if err != nil {
 			return err
 		}
+		behind, next := ap.checkLag(ctx, peers, config.MaxTrailingLogs), time.Hour
 		gone.update(peers, time.Since(start))
-		if stable.holdBack(peers, time.Since(start), time.Duration(config.ServerStabilizationTime)) {
-			next = min(next, lagCheckInterval)
+		if stable.holdBack(peers, time.Since(start), time.Duration(config.ServerStabilizationTime)) || behind {
+			lagDelay = lagCheckBackoff.Next(lagDelay)
+			next = lagDelay
 		}
 		next = backoffs.mark(peers, time.Since(start), next)
 		if ap.warnRefusedServers(warned) { // poll, because the cluster may stop requiring authentication
@@ -253,6 +258,7 @@ func (ap *autopilot) reconcilePeers(ctx context.Context) error {
 				continue
 			}
 			delete(backoffs, change.peer.id)
+			lagDelay = 0
 			continue
 		}
 		ap.awaitChange(ctx, snapshot.Index(), time.Now().Add(next), changed)
@@ -309,12 +315,11 @@ func (ap *autopilot) applyChange(ctx context.Context, change membershipChange) e
 	return nil
 }
 
-// listPeers returns the servers in the Raft configuration and in gossip, sorted by ID, and the
-// delay until the next check.
-func (ap *autopilot) listPeers(ctx context.Context, maxLag uint64) ([]raftPeer, time.Duration, error) {
+// listPeers returns the servers in the Raft configuration and in gossip, sorted by ID.
+func (ap *autopilot) listPeers() ([]raftPeer, error) {
 	future := ap.raftNode.raft.GetConfiguration()
 	if err := future.Error(); err != nil {
-		return nil, 0, translateRaftError(err)
+		return nil, translateRaftError(err)
 	}
 	peers, members, sn := ap.configuredPeers(future.Configuration()), ap.nodes.membersByID(), ap.state.snapshot()
 	for i := range peers { // drop non-voters that were down when the cluster began to require a newer version
@@ -328,12 +333,7 @@ func (ap *autopilot) listPeers(ctx context.Context, maxLag uint64) ([]raftPeer, 
 		}
 	}
 	slices.SortFunc(peers, func(a, b raftPeer) int { return a.id.Compare(b.id) })
-	behind := ap.checkLag(ctx, peers, maxLag)
-	next := time.Hour
-	if behind {
-		next = lagCheckInterval
-	}
-	return peers, next, nil
+	return peers, nil
 }
 
 // configuredPeers returns the servers in the Raft configuration.
@@ -365,7 +365,8 @@ func (ap *autopilot) checkLag(ctx context.Context, peers []raftPeer, maxLag uint
 		if p := &peers[i]; p.inConfig && !p.voter && p.alive {
 			group.Go(func() error {
 				remote, err := QueryProgress(ctx, ap.nodes.dialer, p.id, ap.epochs.epoch())
-				p.caughtUp = err == nil && remote.Applied > 0 && max(local, remote.Applied)-remote.Applied <= maxLag
+				p.caughtUp = err == nil && remote.Applied > 0 && max(local, remote.Applied)-remote.Applied <= maxLag &&
+					!remote.awaitsCAKey(ap.hasCAKey())
 				return nil
 			})
 		}

@@ -70,6 +70,8 @@ func autopilotHealth(peers []api.RaftServer, members map[cluster.ID]cluster.Memb
 			server.Reason = "it cannot write its Raft log: " + own.Disk
 		case !leaderResponded || own.Leader != health.Leader:
 			server.Reason = "it has no contact with the leader"
+		case own.awaitsCAKey(!leader.NoCAKey):
+			server.Reason = "it has not received the CA key yet"
 		case server.LastContact > config.LastContactThreshold:
 			server.Reason = fmt.Sprintf("it has not heard from the leader for more than %s", config.LastContactThreshold)
 		case lag > config.MaxTrailingLogs:

@@ -20,6 +20,7 @@ func TestAutopilotHealthNamesTheReason(t *testing.T) {
 		"does not respond":        func(_ *cluster.Member, p *Progress) { *p = Progress{} },
 		"no space":                func(_ *cluster.Member, p *Progress) { p.Disk = "no space" },
 		"no contact":              func(_ *cluster.Member, p *Progress) { p.Leader = cluster.ID{} },
+		"not received the CA key": func(_ *cluster.Member, p *Progress) { p.NoCAKey = true },
 		"more than 700ms":         func(_ *cluster.Member, p *Progress) { p.Heard = clock - int64(time.Second) },
 		"501 entries behind":      func(_ *cluster.Member, p *Progress) { p.Last = 499 },
 	} {
@@ -42,5 +43,16 @@ func TestAutopilotHealthNamesTheReason(t *testing.T) {
 			!got.Servers[0].Healthy || !got.Servers[1].Healthy || got.Leader != leader || len(got.Voters) != 3 {
 			t.Errorf("%q: got %+v, want 3 voters, the first two healthy and the third with that reason", reason, got)
 		}
+	}
+}
+
+// Otherwise the loss of the CA key would also block maintenance and upgrades.
+func TestAutopilotHealthIgnoresCAKeyThatTheLeaderLacks(t *testing.T) {
+	leader, second := cluster.ID{1}, cluster.ID{2}
+	peers := []api.RaftServer{{ID: leader, Leader: true, Voter: true}, {ID: second, Voter: true}}
+	members := map[cluster.ID]cluster.Member{leader: {State: cluster.MemberAlive}, second: {State: cluster.MemberAlive}}
+	progress := map[cluster.ID]Progress{leader: {Leader: leader, NoCAKey: true}, second: {Leader: leader, NoCAKey: true}}
+	if got := autopilotHealth(peers, members, progress, defaultAutopilotConfig); !got.Healthy {
+		t.Errorf("got %+v, want healthy servers", got)
 	}
 }

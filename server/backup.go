@@ -170,15 +170,12 @@ func (bm *backupManager) isOwnBackup(archive *backup.Archive) bool {
 	return archive.Authority == string(pki.PEM(bm.identity.Authority()))
 }
 
-// openOrRestoreCA returns the CA. If this server has lost its seal key, it restores the CA key from
-// the backup, which must belong to this cluster.
+// openOrRestoreCA returns the CA. If this server has lost its seal key or never received the CA key, it
+// restores the CA key from the backup, which must belong to this cluster. It runs on the leader.
 func (bm *backupManager) openOrRestoreCA(ctx context.Context, archive *backup.Archive, passphrase string) (*pki.Authority, error) {
 	authority, err := bm.ca.keys.open()
 	if err == nil {
 		return authority, nil
-	}
-	if errors.Is(err, errNoCAKey) {
-		return nil, cluster.Errorf(cluster.CodeUnavailable, "restore backup: %w", err)
 	}
 	if archive.Lock != nil && passphrase == "" {
 		return nil, cluster.Errorf(cluster.CodeRejected, "restore backup: this server has lost the key that decrypts its cluster's backups: pass -passphrase-file with the passphrase that the backup was saved with")

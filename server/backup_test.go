@@ -237,18 +237,6 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	b, c := r.start(2), r.start(3)
 	r.waitForVoters(3, a, b, c)
-	for _, s := range []*clusterServer{b, c} { // as maintainCAKey does over the API, which this test does not serve
-		var sealKey []byte
-		r.eventually("its own seal key", func() bool {
-			var err error
-			sealKey, err = s.ca.keys.readSealKey()
-			return err == nil
-		})
-		sealed, err := r.authority.Seal(sealKey)
-		r.must(err)
-		_, err = a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metakey.CAKeyPrefix + s.id.String(), Value: sealed})
-		r.must(err)
-	}
 	writeMeta(r, "node_pool/old", a, b, c)
 	file, err := a.Backup(a.Snapshot(), "9.8.7", "")
 	r.must(err)
@@ -335,23 +323,6 @@ func TestLostSealKeyRestoredFromBackup(t *testing.T) {
 			t.Errorf("after another start the variable is %q, want %q", got, try.want)
 		}
 	}
-}
-
-// The new leader can then send it the CA key again.
-func TestLeaderWithoutSealKeyTransfersLeadership(t *testing.T) {
-	t.Parallel()
-	r := newTestCluster(t)
-	a := r.start(1)
-	r.eventually("a leader", func() bool { return a.Leadership().Self })
-	b, c := r.start(2), r.start(3)
-	r.waitForVoters(3, a, b, c)
-	r.must(os.Remove(filepath.Join(a.ca.keys.dir, sealKeyFile)))
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- a.ca.maintainCAKey(ctx) }()
-	r.eventually("another leader", func() bool { return b.Leadership().Self || c.Leadership().Self })
-	cancel()
-	r.must(<-done)
 }
 
 // The passphrase may come from the environment and be meant for other backups.

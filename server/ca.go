@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net/http"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -20,9 +19,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
-	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/internal/timeutil/hostclock"
-	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 )
@@ -50,11 +47,12 @@ type caManager struct {
 	leadership func() Leadership // see [Server.Leadership]
 	// isClockConfirmed reports whether the time of clock may decide a deletion.
 	isClockConfirmed func() bool
-	// A leader that has lost the CA key uses these to let another server lead.
-	hasLiveSuccessor   func() bool
-	handOverLeadership func() error
+	// handOverToKeyHolder transfers leadership to a server that has the CA key.
+	handOverToKeyHolder func(context.Context) error
 
-	keys        caKeyStore
+	keys caKeyStore
+	// hasKey is the result of the last check by maintainCAKey. Unlike keys, it never waits for the disk.
+	hasKey      atomic.Bool
 	keyringAcks keyringAcks
 }
 
@@ -116,7 +114,9 @@ type caKeyStore struct {
 
 // adviceRestoreKey ends messages about a lost seal key. No other server has that key, but a backup
 // has the CA key.
-const adviceRestoreKey = "restore the file from a copy, or the key from a backup: `cluster operator snapshot restore -only-key -passphrase-file FILE BACKUP`"
+const adviceRestoreKey = "restore the file from a copy, or the key from a backup: " + restoreKeyCommand
+
+const restoreKeyCommand = "`cluster operator snapshot restore -only-key -passphrase-file FILE BACKUP`"
 
 // readSealKey reads this server's seal key. If the disk has failed, it returns the last one, which the
 // notification about that disk needs.
@@ -207,19 +207,6 @@ func (k *caKeyStore) open() (*pki.Authority, error) {
 	return authority, nil
 }
 
-// CAKeyProblem returns a message for operators if this server has lost the CA key, and "" otherwise.
-func (s *Server) CAKeyProblem() string {
-	return s.ca.keyProblem()
-}
-
-// keyProblem implements [Server.CAKeyProblem].
-func (ca *caManager) keyProblem() string {
-	if _, err := ca.keys.open(); err != nil && !errors.Is(err, errNoCAKey) {
-		return "This server has lost the cluster's CA key: while it is the leader, variables cannot be read or written, and no node can join. " + err.Error()
-	}
-	return ""
-}
-
 // certRenewalInterval is how often runCertRenewal checks the certificate. It is short, to handle a
 // clock that was corrected by years.
 const certRenewalInterval = time.Minute
@@ -277,79 +264,4 @@ func (ca *caManager) renewCertificate(now time.Time) error {
 		return err
 	}
 	return identity.Install(certificate)
-}
-
-// caKeyFetchInterval is the time between a server's attempts to get the CA key.
-const caKeyFetchInterval = time.Second
-
-// maintainCAKey runs until ctx is done. Whenever this server does not have the CA key, it requests
-// the key from the leader, encrypted for this server. Any server may become the leader and must
-// then issue certificates.
-//
-// A server that has lost its seal key gets the CA key the same way. If it is the leader, it
-// transfers leadership first. If no other server has the key, it logs the consequences and waits
-// for a restore from a backup.
-func (ca *caManager) maintainCAKey(ctx context.Context) error {
-	transport := ca.nodes.dialer.Transport()
-	defer transport.CloseIdleConnections()
-	failing, logged, handedOver := false, false, false
-	for ctx.Err() == nil {
-		_, openErr := ca.keys.open()
-		if openErr == nil {
-			if logged {
-				ca.logger.Info("CA key is available again")
-			}
-			if err := ca.keys.saveSealedKey(ca.keys.sealedInState()); err != nil {
-				ca.logger.Warn("fetched the CA key, but cannot save it for the next start", "err", err)
-			}
-			failing, logged, handedOver = false, false, false
-			timeutil.Sleep(ctx, certRenewalInterval)
-			continue
-		}
-		lost := !errors.Is(openErr, errNoCAKey) && ca.leadership().Self
-		switch {
-		case lost && !handedOver && ca.hasLiveSuccessor() && ca.handOverLeadership() == nil:
-			handedOver = true // only once: if the successor has lost the key too, some server must still lead
-		case lost && !logged:
-			ca.logger.Error("CA key is lost: variables cannot be read or written, nodes cannot join, certificates cannot be renewed, and backups cannot be saved",
-				"until", ca.identity.Leaf().NotAfter, "err", openErr)
-			logged = true
-		}
-		err := ca.requestCAKey(ctx, transport)
-		if err != nil && !failing && ctx.Err() == nil {
-			ca.logger.Debug("CA key is not available yet", "err", err)
-		}
-		failing = err != nil
-		timeutil.Sleep(ctx, caKeyFetchInterval)
-	}
-	return nil
-}
-
-// requestCAKey sends this server's seal key to the leader, which stores the CA key encrypted with
-// it.
-func (ca *caManager) requestCAKey(ctx context.Context, transport http.RoundTripper) error {
-	leader := ca.leadership()
-	if leader.ID.IsZero() || leader.Self {
-		return errNoCAKey
-	}
-	sealKey, err := ca.keys.ensureSealKey()
-	if err != nil {
-		return err
-	}
-	client, err := api.New(api.Config{Address: link.URL(leader.ID), HTTP: &http.Client{Transport: transport}})
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, leaderRequestTimeout)
-	defer cancel()
-	self := ca.identity
-	err = client.SealFor(ctx, self.ID(), sealKey)
-	if cluster.CodeOf(err) != cluster.CodeForbidden {
-		return err
-	}
-	// This server may have joined after the restored backup was written; see readmit.
-	if _, again := client.Put(ctx, api.SelfRenew.URL(self.ID().String()), api.Query{}, api.SelfRenewRequest{Key: self.Leaf().RawSubjectPublicKeyInfo, Certificate: self.Leaf().Raw}, nil); again != nil {
-		return err
-	}
-	return client.SealFor(ctx, self.ID(), sealKey)
 }

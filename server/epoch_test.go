@@ -42,6 +42,7 @@ type testCluster struct {
 	changed  chan struct{}
 	noGossip map[cluster.ID]bool // servers that receive no gossip
 	moved    map[cluster.ID]bool // servers whose addresses are unknown to the others
+	noCAKey  map[cluster.ID]bool // servers whose requests for the CA key fail
 }
 
 // clusterServer is one server of a testCluster.
@@ -56,7 +57,7 @@ type clusterServer struct {
 
 func newTestCluster(t testing.TB) *testCluster {
 	return &testCluster{t: t, dir: t.TempDir(), closingAddr: closingListener(t), members: map[cluster.ID]cluster.Member{}, changed: make(chan struct{}),
-		noGossip: map[cluster.ID]bool{}, moved: map[cluster.ID]bool{}}
+		noGossip: map[cluster.ID]bool{}, moved: map[cluster.ID]bool{}, noCAKey: map[cluster.ID]bool{}}
 }
 
 // closingListener returns the address of a listener that closes every connection without a
@@ -227,6 +228,7 @@ func (c *testCluster) startAt(address string, n byte, remembered ...byte) *clust
 	path, progress := s.ProgressHandler()
 	mux.Handle(path, progress)
 	mux.Handle(s.RelayHandler())
+	mux.HandleFunc(api.SelfSeal.Method+" "+api.SelfSeal.Path, s.serveCAKey)
 	web := &http.Server{Handler: mux, ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug)}
 	web.ConnContext = func(ctx context.Context, conn net.Conn) context.Context { _ = conn.(*tls.Conn); return ctx }
 	parts.Go(func() { web.Serve(port.HTTP()) })

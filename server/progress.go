@@ -42,6 +42,8 @@ type Progress struct {
 	StateIndex uint64
 	// Rejoining means that it has lost its Raft data, and cannot vote until a leader has removed it.
 	Rejoining bool `json:",omitempty"`
+	// NoCAKey means that it has not received the CA key, or has lost it. Older servers report false.
+	NoCAKey bool `json:",omitempty"`
 }
 
 // progressPath is the path at which a server reports its Progress to other nodes. A querying server
@@ -61,6 +63,7 @@ func (s *Server) Progress() Progress {
 	}
 	p.StateIndex = s.Snapshot().Index()
 	p.Rejoining = s.raftNode.rejoining.Load()
+	p.NoCAKey = !s.ca.hasKey.Load()
 	p.Disk = s.raftNode.logs.DiskProblem()
 	p.LogTerm, _ = strconv.ParseUint(r.Stats()["last_log_term"], 10, 64)
 	p.LastAt = s.raftNode.logs.LastAppendedAt()

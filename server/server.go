@@ -161,16 +161,16 @@ func (s *Server) initComponents() {
 		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, epochs: s.epochs,
 		leadership:   s.Leadership,
 		otherServers: s.recovery.otherServers,
+		hasCAKey:     func() bool { return s.ca.hasKey.Load() },
 		rejoined:     make(chan struct{}, 1),
 	}
 	s.ca = &caManager{
 		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, epochs: s.epochs,
-		identity:           c.Identity,
-		clock:              c.Clock,
-		isClockConfirmed:   s.isClockConfirmed,
-		leadership:         s.Leadership,
-		hasLiveSuccessor:   s.autopilot.hasLiveSuccessor,
-		handOverLeadership: s.autopilot.handOverLeadership,
+		identity:            c.Identity,
+		clock:               c.Clock,
+		isClockConfirmed:    s.isClockConfirmed,
+		leadership:          s.Leadership,
+		handOverToKeyHolder: s.autopilot.handOverToKeyHolder,
 		keys: caKeyStore{dir: c.Dir, identity: c.Identity, sealedInState: func() []byte {
 			return s.store.Snapshot().Meta(metakey.CAKeyPrefix + c.Identity.ID().String())
 		}},

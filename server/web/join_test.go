@@ -289,10 +289,7 @@ func TestJoinedServersIssueCertsAfterFirstStops(t *testing.T) {
 		}
 		testServers = append(testServers, c.startServer(dir, who, false))
 	}
-	for _, h := range testServers {
-		h.eventually("the CA key", h.canIssue)
-	}
-	for _, h := range testServers {
+	for _, h := range testServers { // a voter has the CA key
 		h.eventually("three voters", func() bool { return len(h.Leadership().Peers) == 3 && voters(h) == 3 })
 	}
 	servers, err := link.ReadServers(testServers[2].identity.Dir())
