@@ -408,7 +408,8 @@ type Network struct {
 	// Mode is the network mode: host (the host's network), bridge (a network namespace with its own
 	// IP address), none, or cni/<name>.
 	Mode string `hcl:"mode"`
-	// Hostname is the host name that tasks see in a bridge network.
+	// Hostname is the host name that tasks see in a bridge network. The default is the short
+	// allocation ID, with the prefix "a" if that has only digits.
 	Hostname string `hcl:"hostname"`
 	// DNS configures DNS resolution in every mode, except for raw_exec tasks on the host network.
 	DNS *DNSConfig `hcl:"dns,block"`

@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/text/allochost"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -95,7 +96,7 @@ func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocR
 	}
 	own := allocNetwork{Hostname: scope.Interpolate(requested.Hostname)}
 	if own.Hostname == "" {
-		own.Hostname = r.id.Short()
+		own.Hostname = allochost.Name(r.id)
 	}
 	if err := validateNetworkNames(own.Hostname, requested.DNS, scope); err != nil {
 		return rec, err

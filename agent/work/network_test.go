@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -334,4 +335,22 @@ func TestTasksWaitForNamesAndInheritHostDNS(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDefaultHostNameIsNotANumber(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.startWithNetworks()
+		defer n.stop()
+		a := testAlloc(1, "service", func(j *cluster.Job) { j.TaskGroups[0].Networks = []cluster.Network{{Mode: cluster.NetworkBridge}} }, "a")
+		a = w.putAlloc(a, func(*cluster.Allocation) {})
+		sleep(3 * time.Second)
+		if _, err := strconv.Atoi(a.ID.Short()); err != nil {
+			t.Fatalf("the test needs a short ID of digits: %v", err)
+		}
+		want := "a" + a.ID.Short()
+		if got := n.taskNetworks["a"].Hostname; got != want || !strings.Contains(n.hostsFiles["a"], "10.200.0.7 "+want+"\n") {
+			t.Errorf("host name = %q with the hosts file %q, want %s in both", got, n.hostsFiles["a"], want)
+		}
+	})
 }

@@ -28,7 +28,9 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	engine "github.com/moby/moby/api/types/container"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/drivertest"
@@ -292,5 +294,13 @@ func TestDestroyRemovesLayerThatSupervisorDoesNotKnow(t *testing.T) {
 	}
 	if _, err := os.Stat(d.Scratch(other)); err != nil {
 		t.Errorf("the layer of another attempt is gone: %v", err)
+	}
+}
+
+func TestDefaultHostNameIsNotANumber(t *testing.T) {
+	task := driver.Task{AllocID: cluster.ID{0x52, 0x53, 0x90, 0x74}}
+	c := docker.Container{Config: new(engine.Config), Host: new(engine.HostConfig)}
+	if got := containerHostname(task, c, false); got != "a52539074" {
+		t.Errorf("host name = %q, want a52539074", got)
 	}
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/internal/container/apparmor"
 	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/text/allochost"
 )
 
 // checkSupported rejects options that require Docker Engine, and suggests alternatives.
@@ -132,7 +133,7 @@ func containerHostname(t driver.Task, c docker.Container, joins bool) string {
 	case joins:
 		return cmp.Or(c.Hostname, t.Network.Hostname)
 	case c.Config.Hostname != "" || c.Host.NetworkMode != "host":
-		return cmp.Or(c.Config.Hostname, t.AllocID.Short())
+		return cmp.Or(c.Config.Hostname, allochost.Name(t.AllocID))
 	}
 	name, _ := os.Hostname()
 	return name

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/text/allochost"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -189,7 +190,7 @@ var generatedHostname = regexp.MustCompile(`(?m)^host name\t"([0-9a-f]{8,12})"$`
 
 // normalize replaces the allocation ID, host name and node directory in text with placeholders.
 func (a Agent) normalize(id cluster.ID, text string) string {
-	text = strings.NewReplacer(a.Dir, "<node>", id.String(), "<instance>", id.Short(), "<short>").Replace(text)
+	text = strings.NewReplacer(a.Dir, "<node>", id.String(), "<instance>", allochost.Name(id), "<short>", id.Short(), "<short>").Replace(text)
 	if found := generatedHostname.FindStringSubmatch(text); found != nil {
 		text = strings.ReplaceAll(text, found[1], "<short>")
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/text/allochost"
 )
 
 // aliasMember is an allocation that has an alias. One that lists the alias in its attach block has a
@@ -37,6 +38,11 @@ func (m aliasMember) rank() int {
 // hostname returns the first label of the member's name below a headless alias.
 func (m aliasMember) hostname() string {
 	return cmp.Or(m.Hostname, m.Alloc.Short())
+}
+
+// hasLabel reports whether the label names the member below a headless alias.
+func (m aliasMember) hasLabel(label string) bool {
+	return label == m.hostname() || label == dashed(m.Addresses[0]) || m.Hostname == "" && label == allochost.Name(m.Alloc)
 }
 
 // target returns the member's port for a port of the alias, or 0 if it has none.

@@ -112,3 +112,21 @@ func TestAliasBlocksLeadOnlyToReadyMembers(t *testing.T) {
 		}
 	}
 }
+
+// The host name differs from a short ID that has only digits. Both lead to the member.
+func TestDefaultHostNameResolves(t *testing.T) {
+	peer := pod(0x20, "shop", ready, cluster.PublishedAlias{Name: "peers", Headless: true})
+	peer.Hostname = ""
+	table := New(Input{Self: cluster.ID{1}, Local: []cluster.NetworkEndpoint{pod(5, "shop", ready)},
+		Catalog: cluster.NewCatalog([]cluster.Member{node(2, cluster.MemberAlive, peer)})})
+	for _, name := range []string{"a20000000", "20000000.kube"} {
+		if addresses, _, _ := table.Client(address(5)).Resolve(name); fmt.Sprint(addresses) != "[10.0.0.32]" {
+			t.Errorf("%s resolves to %v, want 10.0.0.32", name, addresses)
+		}
+	}
+	for _, name := range []string{"a20000000.peers.shop.svc.cluster.local", "20000000.peers"} {
+		if r, _ := table.Client(address(5)).Lookup(name); fmt.Sprint(r.Addresses) != "[10.0.0.32]" {
+			t.Errorf("%s resolves to %v, want 10.0.0.32", name, r.Addresses)
+		}
+	}
+}

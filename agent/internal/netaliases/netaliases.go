@@ -19,6 +19,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/text/allochost"
 )
 
 // Input is what a node knows about named networks.
@@ -172,8 +173,8 @@ func (n *network) add(e *cluster.NetworkEndpoint, suspect bool) {
 	}
 	n.endpoints = append(n.endpoints, e)
 	address := e.Addresses[0]
-	n.hosts[e.Alloc.Short()] = e.Addresses[:1]
-	if e.Hostname != "" && e.Hostname != e.Alloc.Short() {
+	n.hosts[e.Alloc.Short()], n.hosts[allochost.Name(e.Alloc)] = e.Addresses[:1], e.Addresses[:1]
+	if e.Hostname != "" && e.Hostname != e.Alloc.Short() && e.Hostname != allochost.Name(e.Alloc) {
 		n.hosts[e.Hostname] = append(n.hosts[e.Hostname], address)
 	}
 	rank := int(min(e.Readiness, cluster.NetworkReady))

@@ -136,7 +136,7 @@ func (c *Client) lookupBlock(s scope, name string) (r Records, known bool) {
 		if strings.HasPrefix(prefix, "_") {
 			r.Services = a.services(parent+s.suffix, func(p cluster.PublishedPort) bool { return prefix == "_"+p.Name+"._"+p.Protocol() })
 		} else if a.headless {
-			r.Addresses = addressesOf(best(a.members, func(m aliasMember) bool { return m.hostname() == prefix || dashed(m.Addresses[0]) == prefix }))
+			r.Addresses = addressesOf(best(a.members, func(m aliasMember) bool { return m.hasLabel(prefix) }))
 		}
 		if r.Exists = len(r.Addresses)+len(r.Services) > 0; r.Exists {
 			return r, true
