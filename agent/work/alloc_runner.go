@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -475,6 +476,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			if prepareOnly {
 				err = prepareFunc(d)(attempt, ready.task, ready.notice)
 			} else if err = r.attachMacvlans(attempt, rec, notices.send); err == nil {
+				r.endLogLines(&rec.Tasks[i])
 				r.openTaskAPI(apiLifetime, ready.task.Name, ready.notice)
 				ready.task.SetLogTarget = r.logTargetSetter(i, ready.notice)
 				start := r.attachQueues[i].startFunc(d, ready.spec)
@@ -501,6 +503,18 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 		failure := cluster.EventDetails{Message: err.Error(), Cause: causeOf(err)}
 		r.setRecord(r.rec.withStartFailure(i, kind, failure, errors.Is(err, driver.ErrInvalid), r.stepInput()), persistSync)
 	})
+}
+
+// endLogLines makes the output of a restarted task begin on a new line.
+func (r *allocRunner) endLogLines(t *taskRecord) {
+	if t.Attempt <= 1 {
+		return
+	}
+	for _, stream := range []string{"stdout", "stderr"} {
+		if err := allocfs.EndLogLine(r.node.fileTree(r), t.Name, stream); err != nil {
+			r.log.Warn("cannot end the last line of the task's log; its next run continues that line", "task", t.Name, "err", err)
+		}
+	}
 }
 
 // prepareFunc returns the driver's Prepare method, or a no-op.

@@ -123,11 +123,13 @@ func isSecretPath(parts []string) bool {
 }
 
 // open opens the file for reading. It must be a regular file.
-func (p resolvedPath) open() (*os.File, error) {
+func (p resolvedPath) open() (*os.File, error) { return p.openFile(os.O_RDONLY) }
+
+func (p resolvedPath) openFile(flags int) (*os.File, error) {
 	if !p.info.Mode().IsRegular() {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "open %q: not a regular file", p.path)
 	}
-	file, err := p.dir.OpenFile(p.base, os.O_RDONLY|NonBlocking, 0)
+	file, err := p.dir.OpenFile(p.base, flags|NonBlocking, 0)
 	if err != nil {
 		return nil, FileError(p.path, err)
 	}
