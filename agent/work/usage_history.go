@@ -49,6 +49,7 @@ type UsageSample struct {
 	Job    *cluster.Job // read-only; nil for the host
 	Metric cluster.Metric
 	Value  float64
+	Peak   float64 // a value that was reached since the previous sample; 0 if none is known
 }
 
 // TaskSample is a resource usage sample of one task.
@@ -111,6 +112,7 @@ func (h *usageHistory) countCheck(alloc cluster.ID, c allocCheck, good bool) {
 
 // sampleUsage adds a sample to each series, and returns those of the host and the tasks.
 func (n *Node) sampleUsage(ctx context.Context) (usage []UsageSample) {
+	start := time.Now()
 	tasks, host := n.sampleTasks(ctx), readHostCounters()
 	memory, full := float64(cluster.NotMeasured), float64(cluster.NotMeasured)
 	if m, err := mem.VirtualMemory(); err == nil {
@@ -123,6 +125,10 @@ func (n *Node) sampleUsage(ctx context.Context) (usage []UsageSample) {
 		return nil
 	}
 
+	for _, r := range n.allRunners() {
+		usage = append(usage, r.record().oomPeaks(start.Add(-sampleInterval-statsTimeout))...)
+	}
+
 	l := &n.history
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,7 +136,7 @@ func (n *Node) sampleUsage(ctx context.Context) (usage []UsageSample) {
 	l.at, l.sampled = host.at, true
 	addHost := func(figure cluster.Metric, value float64) {
 		l.book.Add(cluster.ID{}, cluster.Subject{Figure: figure}, value)
-		usage = append(usage, UsageSample{nil, figure, value})
+		usage = append(usage, UsageSample{Metric: figure, Value: value})
 	}
 	elapsed := host.at.Sub(l.host.at)
 	addHost(cluster.MetricCPU, 100*ratePerSecond(l.host.busy, host.busy, elapsed))
@@ -160,6 +166,19 @@ func (n *Node) sampleUsage(ctx context.Context) (usage []UsageSample) {
 	return usage
 }
 
+// oomPeaks returns the memory limit of each task that was OOM-killed after a time. A task can reach
+// its limit and restart between two samples.
+func (r allocRecord) oomPeaks(after time.Time) (usage []UsageSample) {
+	for i := range r.Tasks {
+		if r.spec(i) != nil && slices.ContainsFunc(r.Tasks[i].Events, func(e cluster.TaskEvent) bool {
+			return e.Details != nil && e.Details.OOMKilled && e.Time > after.UnixNano()
+		}) {
+			usage = append(usage, UsageSample{Job: r.Alloc.Job, Metric: cluster.MetricMemory, Peak: float64(taskMemoryLimitMB(r.Alloc, r.spec(i))) * (1 << 20)})
+		}
+	}
+	return usage
+}
+
 // addTask adds and returns a task's usage since its previous sample, or since it started.
 func (h *usageHistory) addTask(all map[string]TaskSample, t *TaskSample) (usage []UsageSample) {
 	before, known := all[t.id]
@@ -170,7 +189,7 @@ func (h *usageHistory) addTask(all map[string]TaskSample, t *TaskSample) (usage 
 	t.CPU = 100 * ratePerSecond(before.CPUTime.Seconds(), t.CPUTime.Seconds(), elapsed)
 	add := func(figure cluster.Metric, value float64) {
 		h.book.Add(t.Alloc.ID, cluster.Subject{Task: t.Task.Name, Figure: figure}, value)
-		usage = append(usage, UsageSample{t.Alloc.Job, figure, value})
+		usage = append(usage, UsageSample{Job: t.Alloc.Job, Metric: figure, Value: value})
 	}
 	traffic := func(in, out cluster.Metric, before, now *cluster.Traffic) {
 		if now == nil {
@@ -187,7 +206,7 @@ func (h *usageHistory) addTask(all map[string]TaskSample, t *TaskSample) (usage 
 	traffic(cluster.MetricRead, cluster.MetricWritten, before.Disk, t.Disk)
 	traffic(cluster.MetricReceived, cluster.MetricSent, before.Network, t.Network)
 	throttled := 100 * ratePerSecond(before.ThrottledTime.Seconds(), t.ThrottledTime.Seconds(), elapsed)
-	return append(usage, UsageSample{t.Alloc.Job, cluster.MetricThrottled, throttled})
+	return append(usage, UsageSample{Job: t.Alloc.Job, Metric: cluster.MetricThrottled, Value: throttled})
 }
 
 // ratePerSecond returns the rate of a counter, or NotMeasured if it is unknown. A counter can

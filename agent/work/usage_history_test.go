@@ -161,6 +161,34 @@ func TestOOMKillsAreReported(t *testing.T) {
 	})
 }
 
+func TestOOMKillBetweenSamplesIsAMemoryPeak(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["work"] = func(int) taskScript {
+			return taskScript{runFor: 5 * time.Second, exit: driver.Exit{Signal: 9, OOMKilled: true}}
+		}
+		var peaks []float64
+		n := w.start(0, func(c *Config) {
+			c.OnUsage = func(_ context.Context, usage []UsageSample) {
+				for _, u := range usage {
+					if u.Peak > 0 && u.Metric == cluster.MetricMemory {
+						peaks = append(peaks, u.Peak)
+					}
+				}
+			}
+		})
+		w.putAlloc(testAlloc(1, cluster.JobTypeBatch, func(j *cluster.Job) {
+			task := &j.TaskGroups[0].Tasks[0]
+			task.Resources.MemoryMB, task.RestartPolicy = 512, cluster.RestartPolicy{Interval: time.Hour, Mode: cluster.RestartModeFail}
+		}, "work"), nil)
+		sleep(3*sampleInterval + time.Second)
+		n.stop()
+		if !slices.Equal(peaks, []float64{512 << 20}) {
+			t.Errorf("peaks = %v, want the limit of 512 MiB once", peaks)
+		}
+	})
+}
+
 func TestUsageHistorySurvivesARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

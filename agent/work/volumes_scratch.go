@@ -32,13 +32,22 @@ func (s *taskSetup) isRemapped() bool {
 func groupMemoryLimitMB(a *cluster.Allocation) (total int) {
 	g := a.Group()
 	for i := range g.Tasks {
-		granted := a.Granted(&g.Tasks[i])
-		if granted.MemoryMaxMB < 0 || g.Tasks[i].HasUnlimitedMemory() {
+		limit := taskMemoryLimitMB(a, &g.Tasks[i])
+		if limit == 0 {
 			return 0
 		}
-		total += max(granted.MemoryMB, granted.MemoryMaxMB, g.Tasks[i].MemoryHardLimitMB())
+		total += limit
 	}
 	return total
+}
+
+// taskMemoryLimitMB returns 0 if the task has no limit.
+func taskMemoryLimitMB(a *cluster.Allocation, t *cluster.Task) int {
+	granted := a.Granted(t)
+	if granted.MemoryMaxMB < 0 || t.HasUnlimitedMemory() {
+		return 0
+	}
+	return max(granted.MemoryMB, granted.MemoryMaxMB, t.MemoryHardLimitMB())
 }
 
 // unmountScratch frees the memory of a finished allocation's scratch volumes and shared IPC.

@@ -39,7 +39,7 @@ type Recorder struct {
 
 // New returns a Recorder. It does not access the disk.
 func New(c Config) *Recorder {
-	return &Recorder{config: c, store: store{dir: directory{c.Dir, maxBytes}, logger: c.Logger}}
+	return &Recorder{config: c, routes: routeCounters{at: time.Now()}, store: store{dir: directory{c.Dir, maxBytes}, logger: c.Logger}}
 }
 
 // Record stores one sample of the host and its tasks, and takes one of the routes and volumes.
@@ -47,6 +47,8 @@ func (r *Recorder) Record(ctx context.Context, usage []work.UsageSample) {
 	samples := usageSamples(usage)
 	if state, ok := r.config.Ingress(ctx); ok {
 		samples = append(samples, r.routes.advance(state, time.Now())...)
+	} else if r.routes.byName == nil {
+		r.routes.at = time.Now()
 	}
 	samples = append(samples, r.volumes.samples(r.config.Volumes())...)
 	r.store.add(r.config.Now(), samples)
@@ -70,7 +72,8 @@ func usageSamples(usage []work.UsageSample) (samples []sample) {
 			index[key] = len(samples)
 			samples = append(samples, key)
 		}
-		samples[index[key]].value += u.Value
+		sum := &samples[index[key]]
+		sum.value, sum.peak = sum.value+u.Value, max(sum.peak, u.Peak)
 	}
 	return samples
 }

@@ -39,7 +39,7 @@ func TestTasksAndLaunchesAddUpToTheirJob(t *testing.T) {
 }
 
 func TestRouteCountersBecomeRates(t *testing.T) {
-	var counters routeCounters
+	counters := routeCounters{at: epoch.Add(time.Nanosecond)}
 	for i, c := range []struct {
 		name, protocol string
 		proxyStart     time.Time
@@ -53,10 +53,41 @@ func TestRouteCountersBecomeRates(t *testing.T) {
 		{"a route that was replaced", route.TCP, epoch.Add(time.Second), route.Requests{Total: 10, Errors: 1, Seconds: 9}, "::requests=1*1 ::errors=0.1*1"},
 	} {
 		state := route.IngressState{Since: c.proxyStart, Routes: []route.RouterState{{Name: "www", Protocol: c.protocol, Requests: c.requests}}}
-		if got := describeSamples(counters.advance(state, epoch.Add(time.Duration(i)*10*time.Second))); got != c.want {
+		if got := describeSamples(counters.advance(state, epoch.Add(time.Duration(i+1)*10*time.Second))); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}
 	}
+}
+
+// The first requests of a new proxy count, and so does a peak between two samples.
+func TestRecorderKeepsWhatPrecedesASample(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		var state route.IngressState
+		r := New(Config{Dir: dir, Logger: slog.Default(), Now: time.Now, Volumes: func() []cluster.Volume { return nil },
+			Ingress: func(context.Context) (route.IngressState, bool) { return state, !state.Since.IsZero() }})
+		time.Sleep(time.Hour)
+		r.Record(t.Context(), nil)
+		time.Sleep(20 * time.Second)
+		state = route.IngressState{Since: time.Now(), Routes: []route.RouterState{
+			{Name: "www", Origin: route.Origin{Namespace: "default", Job: "web"}, Requests: route.Requests{Total: 60}}}}
+		time.Sleep(10 * time.Second)
+		web := &cluster.Job{Namespace: "default", ID: "web"}
+		r.Record(t.Context(), []work.UsageSample{{Job: web, Metric: cluster.MetricMemory, Peak: 512}, {Job: web, Metric: cluster.MetricMemory, Value: 8}})
+
+		history, err := r.store.query(api.MetricsSelection{Namespace: "default", Jobs: []string{"web"},
+			MetricsGrid: api.MetricsGrid{Start: time.Now().Truncate(time.Minute), Step: time.Minute, Points: 1}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := map[cluster.Metric][2]float32{}
+		for _, s := range history.Series {
+			got[s.Metric] = [2]float32{s.Mean[0], s.Peak[0]}
+		}
+		if got[cluster.MetricRequests] != [2]float32{2, 2} || got[cluster.MetricMemory] != [2]float32{8, 512} {
+			t.Errorf("means and peaks = %v, want 2 requests per second, and 8 bytes with a peak of 512", got)
+		}
+	})
 }
 
 func TestLocalVolumeIsWalkedHourly(t *testing.T) {

@@ -10,14 +10,15 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// routeCounters holds the previous reading of the ingress's counters. The zero value has none.
+// routeCounters holds the previous reading of the ingress's counters.
 type routeCounters struct {
-	at         time.Time
+	at         time.Time // before the first reading, of the last attempt
 	proxyStart time.Time
-	byName     map[string]route.Requests
+	byName     map[string]route.Requests // nil before the first reading
 }
 
-// advance returns the samples for the time since the previous reading. The first call returns none.
+// advance returns the samples for the time since the previous reading. The first call returns none
+// if the proxy has also counted earlier requests, as after a restart of the agent.
 func (c *routeCounters) advance(state route.IngressState, now time.Time) (samples []sample) {
 	previous := *c
 	*c = routeCounters{now, state.Since, make(map[string]route.Requests, len(state.Routes))}
@@ -25,7 +26,7 @@ func (c *routeCounters) advance(state route.IngressState, now time.Time) (sample
 		c.byName[r.Name] = r.Requests
 	}
 	seconds := now.Sub(previous.at).Seconds()
-	if previous.at.IsZero() || seconds <= 0 {
+	if previous.byName == nil && state.Since.Before(previous.at) || seconds <= 0 {
 		return nil
 	}
 	for _, r := range state.Routes {
@@ -35,7 +36,7 @@ func (c *routeCounters) advance(state route.IngressState, now time.Time) (sample
 		}
 		of := source{MetricSource: api.MetricSource{Kind: api.MetricsOfRoute, Namespace: r.Namespace, Job: r.Job, Name: r.Name}}
 		add := func(metric cluster.Metric, value, weight float64) {
-			samples = append(samples, sample{of, metric, value, weight})
+			samples = append(samples, sample{source: of, metric: metric, value: value, weight: weight})
 		}
 		add(cluster.MetricRequests, increase(before.Total, r.Total)/seconds, 1)
 		// A request without a response from the backend usually counts in both.

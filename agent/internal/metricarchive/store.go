@@ -30,6 +30,7 @@ type sample struct {
 	source
 	metric        cluster.Metric
 	value, weight float64
+	peak          float64 // since the previous sample; it counts only if it exceeds value
 }
 
 // store keeps samples. It is safe for concurrent use.
@@ -57,7 +58,7 @@ func (s *store) add(now time.Time, samples []sample) {
 	batch := s.batches[len(s.batches)-1]
 	for _, one := range samples {
 		if one.value >= 0 {
-			batch.add(one.source, one.metric, now, 0, point{float32(one.weight), float32(one.value), float32(one.value)})
+			batch.add(one.source, one.metric, now, 0, point{float32(one.weight), float32(one.value), float32(max(one.value, one.peak))})
 		}
 	}
 	isDue := isNew && len(s.batches) > 1

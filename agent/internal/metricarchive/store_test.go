@@ -26,10 +26,10 @@ func openStore(dir string) *store {
 }
 
 func jobSample(job string, value float64) sample {
-	return sample{source{api.MetricSource{Kind: api.MetricsOfJob, Namespace: "default", Job: job}, "shop"}, cluster.MetricMemory, value, 1}
+	return sample{source{api.MetricSource{Kind: api.MetricsOfJob, Namespace: "default", Job: job}, "shop"}, cluster.MetricMemory, value, 1, 0}
 }
 
-var hostSample = sample{hostSource, cluster.MetricMemory, 1000, 1}
+var hostSample = sample{hostSource, cluster.MetricMemory, 1000, 1, 0}
 
 // run adds a sample of the host and the job web at each interval of a period.
 func run(s *store, from time.Time, period, interval time.Duration, value float64) {
@@ -101,7 +101,7 @@ func TestJobCountsAsZeroWhileOnlyItsHostIsSampled(t *testing.T) {
 func TestQuerySelectsSources(t *testing.T) {
 	s := openStore(t.TempDir())
 	of := func(kind api.MetricSourceKind, namespace, job, name, project string) sample {
-		return sample{source{api.MetricSource{Kind: kind, Namespace: namespace, Job: job, Name: name}, project}, "m", 1, 1}
+		return sample{source{api.MetricSource{Kind: kind, Namespace: namespace, Job: job, Name: name}, project}, "m", 1, 1, 0}
 	}
 	samples := []sample{hostSample, of(api.MetricsOfJob, "a", "web", "", "shop"), of(api.MetricsOfJob, "a", "solo", "", ""), of(api.MetricsOfJob, "b", "web", "", "shop"),
 		of(api.MetricsOfRoute, "a", "web", "www", ""), of(api.MetricsOfVolume, "a", "", "data", ""), of(api.MetricsOfVolume, "b", "", "data", "")}

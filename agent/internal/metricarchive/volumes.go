@@ -49,7 +49,7 @@ func (s *volumeSizes) samples(volumes []cluster.Volume) (samples []sample) {
 	for _, v := range volumes {
 		if size, ok := s.size(v, len(volumes)); ok {
 			of := api.MetricSource{Kind: api.MetricsOfVolume, Namespace: v.Namespace, Name: v.Name, VolumeID: v.ID}
-			samples = append(samples, sample{source{MetricSource: of}, cluster.MetricSize, float64(size), 1})
+			samples = append(samples, sample{source: source{MetricSource: of}, metric: cluster.MetricSize, value: float64(size), weight: 1})
 		}
 	}
 	return samples
