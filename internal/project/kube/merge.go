@@ -202,14 +202,21 @@ func assignJobIDs(objects, stored []*Object) {
 	}
 	for _, o := range objects {
 		if o.Kind.IsWorkload() && o.JobID == "" {
-			const maxLength = 63
-			o.JobID = shorten(o.Name, maxLength)
-			for n := 1; taken[o.JobID]; n++ {
-				o.JobID = shorten(o.Name+"-"+o.Kind.Lower()+strings.TrimPrefix(strconv.Itoa(n), "1"), maxLength)
+			for n := 0; o.JobID == "" || taken[o.JobID]; n++ {
+				o.JobID = JobID(o.Ref, n)
 			}
 			taken[o.JobID] = true
 		}
 	}
+}
+
+// JobID returns the ID that a new workload's job gets if other workloads have the first n choices.
+func JobID(workload Ref, n int) string {
+	const maxLength = 63
+	if n == 0 {
+		return shorten(workload.Name, maxLength)
+	}
+	return shorten(workload.Name+"-"+workload.Kind.Lower()+strings.TrimPrefix(strconv.Itoa(n), "1"), maxLength)
 }
 
 // scheduleHooks takes manifests for an installation if none of their workloads but hooks is stored. An upgrade runs its

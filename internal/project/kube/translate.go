@@ -263,6 +263,13 @@ func PodName(workload Ref, index int, alloc cluster.ID) string {
 	return name.String()
 }
 
+// MayOwnPod reports whether PodName can return the name for the workload.
+func MayOwnPod(workload Ref, name string) bool {
+	first := PodName(workload, 0, cluster.ID{})
+	stem := func(name string) string { return name[:strings.LastIndexByte(name, '-')+1] }
+	return name == first || workload.Kind != Pod && stem(name) == stem(first)
+}
+
 var (
 	allocIndex   = reference("NOMAD_ALLOC_INDEX")
 	shortAllocID = reference("NOMAD_SHORT_ALLOC_ID")

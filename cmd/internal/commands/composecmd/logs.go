@@ -61,6 +61,9 @@ func printProjectLogs(c *cli.Context) (err error) {
 	if times.Searches() && (err == nil && index == 0 || cluster.CodeOf(err) == cluster.CodeNotFound) {
 		return p.searchLogs(*times, services, tail, err)
 	}
+	if cluster.CodeOf(err) == cluster.CodeNotFound {
+		return fmt.Errorf("%w; `--since 24h` searches the logs of removed containers", err)
+	}
 	if err != nil {
 		return err
 	}

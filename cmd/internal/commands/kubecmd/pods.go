@@ -1,20 +1,18 @@
-// This file implements `cluster kube logs` and `exec`.
+// This file selects pods and containers, and implements `cluster kube exec`.
 
 package kubecmd
 
 import (
+	"cmp"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/cmd/internal/taskexec"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
-	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -22,61 +20,63 @@ func containerFlag() cli.Flag {
 	return &cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "use the container `NAME` (default: the first)"}
 }
 
-func kubeLogs(app *cli.App) *cli.Command {
-	return newCommand(app, cli.Spec{
-		Name: "logs", Short: "print the output of a pod, or of all pods of a workload", Args: "[POD | KIND/NAME]", MaxArgs: 1,
-		Long:    "The log of a container includes its earlier runs. With several pods or containers, each line starts\nwith their names.\n" + tasklog.SearchHelp,
-		Example: "cluster kube logs -f deploy/web\ncluster kube logs db-0 -c init --tail 20\ncluster kube logs -l app=web --since 10m",
-		Flags: append([]cli.Flag{containerFlag(), selectorFlag(),
-			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "follow the logs"},
-			&cli.IntFlag{Name: "tail", Value: -1, Usage: "start with the last `N` lines of each log; -1 means all"},
-			&cli.BoolFlag{Name: "all-containers", Usage: "include all containers and init containers"},
-			&cli.BoolFlag{Name: "prefix", Usage: "start each line with the pod and the container, also if there is only one"},
-			&cli.BoolFlag{Name: "previous", Aliases: []string{"p"}, Hidden: true, Usage: "no effect: the log includes earlier runs"},
-		}, tasklog.TimeFlags()...),
-		Run: printLogs,
-	})
-}
-
-// findPods returns the pods that a target and --selector name, with their workloads. It returns at least one.
-func (s *session) findPods(target string) (found []*kubedeploy.Workload, _ error) {
-	namespace, err := s.namespace()
-	if err != nil {
-		return nil, err
+// target returns the pod, workload or Service that the first argument names. Without one, the name is "".
+func (s *session) target() (kube.Ref, error) {
+	text := s.Args().First()
+	ref, known := kube.Ref{Kind: kube.Pod, Name: text}, true
+	if strings.Contains(text, "/") {
+		ref, known = kube.ParseRef(text)
 	}
 	selector, err := s.selector()
+	if err == nil && (!known || !ref.Kind.IsWorkload() && ref.Kind != kube.Service || text == "" && len(selector) == 0) {
+		err = errors.New("select pods: give the name of a pod, a workload such as deploy/web, or a Service")
+	}
+	return ref, err
+}
+
+// podSelection is what a target and --selector name.
+type podSelection struct {
+	target    kube.Ref
+	namespace string
+	workloads []*kubedeploy.Workload // with only the selected pods
+	// podless has the workloads whose selected pods are gone, or may have existed.
+	podless []*kubedeploy.Workload
+	noPods  error // set if workloads is empty
+}
+
+func (s *session) findPods() (found podSelection, err error) {
+	if found.namespace, err = s.namespace(); err != nil {
+		return found, err
+	}
+	if found.target, err = s.target(); err != nil {
+		return found, err
+	}
+	workloads, err := kubedeploy.ReadWorkloads(s.Ctx(), s.deployer.Client, found.namespace)
 	if err != nil {
-		return nil, err
+		return found, err
 	}
-	ref, known := kube.Ref{Kind: kube.Pod, Name: target}, true
-	if strings.Contains(target, "/") {
-		ref, known = kube.ParseRef(target)
-	}
-	if !known || !ref.Kind.IsWorkload() && ref.Kind != kube.Service || target == "" && len(selector) == 0 {
-		return nil, errors.New("select pods: give the name of a pod, a workload such as deploy/web, or a Service")
-	}
-	workloads, err := kubedeploy.ReadWorkloads(s.Ctx(), s.deployer.Client, namespace)
-	if err != nil {
-		return nil, err
-	}
-	exists := false
+	selector, _ := s.selector() // target has checked it
+	ref, exists := found.target, found.target.Name == ""
 	for _, w := range workloads {
 		g := &w.Job.TaskGroups[0]
-		whole := target == "" || w.Ref == ref || ref.Kind == kube.Service && slices.ContainsFunc(g.Aliases, func(a cluster.Alias) bool { return a.Name == ref.Name && a.Target == "" })
-		w.Pods = slices.DeleteFunc(w.Pods, func(p kubedeploy.Pod) bool {
-			return !whole && ref != kube.Ref{Kind: kube.Pod, Name: p.Name} || !selector.Matches(g.Labels)
-		})
-		if exists = exists || whole; len(w.Pods) > 0 {
-			found = append(found, w)
+		whole := ref.Name == "" || w.Ref == ref || ref.Kind == kube.Service && slices.ContainsFunc(g.Aliases, func(a cluster.Alias) bool { return a.Name == ref.Name && a.Target == "" })
+		w.Pods = slices.DeleteFunc(w.Pods, func(p kubedeploy.Pod) bool { return !whole && ref != kube.Ref{Kind: kube.Pod, Name: p.Name} })
+		switch exists = exists || whole; {
+		case !selector.Matches(g.Labels):
+		case len(w.Pods) > 0:
+			found.workloads = append(found.workloads, w)
+		case whole || ref.Kind == kube.Pod && kube.MayOwnPod(w.Ref, ref.Name):
+			found.podless = append(found.podless, w)
 		}
 	}
 	switch {
-	case len(found) > 0:
-		return found, nil
-	case exists || target == "":
-		return nil, cluster.Errorf(cluster.CodeNotFound, "found no pods: see `cluster kube get -n %s`; `cluster job logs -since 24h JOB` has the logs of earlier ones", namespace)
+	case len(found.workloads) > 0:
+	case exists:
+		found.noPods = cluster.Errorf(cluster.CodeNotFound, "found no pods: see `cluster kube get -n %s`", found.namespace)
+	default:
+		found.noPods = errNotFound(ref, found.namespace)
 	}
-	return nil, errNotFound(ref, namespace)
+	return found, nil
 }
 
 // container returns the task that --container selects.
@@ -93,76 +93,6 @@ func (s *session) container(g *cluster.TaskGroup) (string, error) {
 		names = append(names, g.Tasks[i].Name)
 	}
 	return "", cluster.Errorf(cluster.CodeNotFound, "the pod has no container %q: use one of %s", cli.TruncateInput(name), strings.Join(names, ", "))
-}
-
-func printLogs(c *cli.Context) error {
-	times, err := tasklog.RangeFromFlags(c)
-	if err != nil {
-		return err
-	}
-	s, err := connect(c)
-	if err != nil {
-		return err
-	}
-	workloads, err := s.findPods(c.Args().First())
-	if err != nil {
-		return err
-	}
-	var jobs tasklog.JobSet
-	for _, w := range workloads {
-		streamers, err := s.logStreamers(w, len(workloads) > 1)
-		if err != nil {
-			return err
-		}
-		jobs.Jobs = append(jobs.Jobs, streamers...)
-	}
-	if times != nil {
-		return tasklog.PrintTimedJobs(c, *times, jobs, c.Bool("follow"))
-	}
-	if c.Bool("follow") {
-		return tasklog.Follow(c.Ctx(), jobs.Jobs...)
-	}
-	for _, l := range jobs.Jobs {
-		if err := l.Print(c.Ctx()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// logStreamers returns one for each container of the workload's selected pods. For a CronJob, those are the
-// pods of its last launch, or in a search of all launches.
-func (s *session) logStreamers(w *kubedeploy.Workload, hasOthers bool) (streamers []*tasklog.JobStreamer, _ error) {
-	last := w.Pods[len(w.Pods)-1]
-	selected, err := s.container(last.Group)
-	if err != nil {
-		return nil, err
-	}
-	all := s.Bool("all-containers")
-	prefixed := s.Bool("prefix") || hasOthers || all && len(last.Group.Tasks) > 1 || len(w.Pods) > 1 && w.Kind != kube.CronJob
-	onePod := strings.TrimPrefix(s.Args().First(), "pod/") == last.Name
-	parent := ""
-	if w.Kind == kube.CronJob && !onePod {
-		parent = w.Job.ID
-	}
-	for i := range last.Group.Tasks {
-		task := last.Group.Tasks[i].Name
-		if task != selected && !all {
-			continue
-		}
-		podName := func(a api.AllocListStub) string { return kube.PodName(w.Ref, rollout.Number(a)-1, a.ID) }
-		streamers = append(streamers, &tasklog.JobStreamer{Client: s.deployer.Client, Key: cluster.JobKey{Namespace: w.Job.Namespace, ID: last.Alloc.JobID},
-			Parent: parent, Task: task, Tail: s.Int("tail"), Out: s.Out, Notes: s.App.Stderr,
-			Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stdout}},
-			Selects: func(a api.AllocListStub) bool { return !onePod || podName(a) == last.Name },
-			Prefix: func(a api.AllocListStub) string {
-				if !prefixed {
-					return ""
-				}
-				return fmt.Sprintf("[pod/%s/%s] ", podName(a), task)
-			}})
-	}
-	return streamers, nil
 }
 
 func kubeExec(app *cli.App) *cli.Command {
@@ -182,10 +112,11 @@ func execInPod(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	workloads, err := s.findPods(c.Args().First())
-	if err != nil {
+	found, err := s.findPods()
+	if err = cmp.Or(err, found.noPods); err != nil {
 		return err
 	}
+	workloads := found.workloads
 	pods := slices.DeleteFunc(workloads[0].Pods, func(p kubedeploy.Pod) bool { return p.Alloc.ClientStatus.Terminal() })
 	if len(pods) == 0 {
 		return cluster.Errorf(cluster.CodeRejected, "%s has no running pod: see `cluster kube logs %[1]s`", workloads[0].Ref)

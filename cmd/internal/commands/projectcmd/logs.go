@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
@@ -33,8 +34,11 @@ func printLogs(s *session) error {
 	if err != nil {
 		return err
 	}
+	var jobs tasklog.JobSet
 	p, err := s.project()
-	if err != nil {
+	if cluster.CodeOf(err) == cluster.CodeNotFound {
+		p, jobs.NoLogs = new(api.Project), err
+	} else if err != nil {
 		return err
 	}
 	tail, names := -1, s.Args().Tail()
@@ -51,31 +55,47 @@ func printLogs(s *session) error {
 		return &tasklog.JobStreamer{Client: s.client, Key: cluster.JobKey{Namespace: s.namespace, ID: job}, Tail: tail, Prefix: prefix,
 			Out: s.Out, Notes: s.App.Stderr, Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stderr}}}
 	}
+	isSelected := func(name string) bool { return len(names) == 0 || slices.Contains(names, name) }
 	for _, name := range names {
-		if !slices.ContainsFunc(p.Services, func(v api.ProjectService) bool { return v.Name == name }) {
-			return cluster.Errorf(cluster.CodeNotFound, "project %q has no service %q: see `%s`", s.name, cli.TruncateInput(name), s.command("status"))
+		if jobs.NoLogs == nil && !slices.ContainsFunc(p.Services, func(v api.ProjectService) bool { return v.Name == name }) {
+			jobs.NoLogs = cluster.Errorf(cluster.CodeNotFound, "project %q has no service %q: see `%s`", s.name, cli.TruncateInput(name), s.command("status"))
 		}
 	}
-	var jobs tasklog.JobSet
 	for i, v := range p.Services {
-		if (v.Drift != api.DriftRemoved || times.Searches()) && (len(names) == 0 || slices.Contains(names, v.Name)) {
+		if (v.Drift != api.DriftRemoved || times.Searches()) && isSelected(v.Name) {
 			jobs.Jobs = append(jobs.Jobs, streamer(v.Name, v.JobID, i))
 		}
 	}
-	if len(jobs.Jobs) == 0 {
-		return fmt.Errorf("project %q has no jobs: see `%s`", s.name, s.command("status"))
+	if len(jobs.Jobs) == 0 && jobs.NoLogs == nil {
+		jobs.NoLogs = fmt.Errorf("project %q has no jobs: see `%s`", s.name, s.command("status"))
 	}
-	if len(names) == 0 && times.Searches() {
-		jobs.Project = s.name
-		if job, _, err := s.client.Job(s.Ctx(), p.Services[0].JobID, s.query()); err == nil { // manifests have another name
-			jobs.Project = cmp.Or(job.Meta[project.MetaProject], s.name)
-		}
+	if jobs.NoLogs != nil && !times.Searches() {
+		return fmt.Errorf("%w; `-since 24h` searches the logs of removed services", jobs.NoLogs)
+	}
+	if times.Searches() && (len(names) == 0 || jobs.NoLogs != nil) {
+		jobs.Project = s.nameInLogs(p)
 		jobs.Former = func(job string) *tasklog.JobStreamer {
-			return streamer(project.ServiceName(s.name, job), job, len(p.Services))
+			name := project.ServiceName(s.name, job)
+			l := streamer(name, job, len(p.Services))
+			l.Selects = func(api.AllocListStub) bool { return isSelected(name) }
+			return l
 		}
 	}
 	if times == nil {
 		times = tasklog.AllTimes()
 	}
 	return tasklog.PrintTimedJobs(s.Context, *times, jobs, s.Bool("follow"))
+}
+
+// nameInLogs returns the project's name in the metadata of its jobs, which differs for manifests.
+func (s *session) nameInLogs(p *api.Project) string {
+	if len(p.Services) > 0 {
+		if job, _, err := s.client.Job(s.Ctx(), p.Services[0].JobID, s.query()); err == nil {
+			return cmp.Or(job.Meta[project.MetaProject], s.name)
+		}
+	}
+	if name := kube.EngineName(s.name); tasklog.ProjectHasLogs(s.Context, s.client, s.namespace, name) {
+		return name
+	}
+	return s.name
 }

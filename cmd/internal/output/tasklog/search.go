@@ -34,7 +34,8 @@ type backlogSearch struct {
 	c         *cli.Context
 	results   *api.LogResults
 	outputOf  func(*api.LogSource) lineOutput
-	follows   bool // it has asked for positions
+	outputs   map[*api.LogSource]lineOutput // caches outputOf
+	follows   bool                          // it has asked for positions
 	positions map[logKey]api.LogPosition
 
 	next api.LogLine
@@ -67,7 +68,8 @@ func startSearch(c *cli.Context, client *api.Client, namespace string, q api.Log
 	if err != nil {
 		return nil, err
 	}
-	s := &backlogSearch{Range: r, c: c, results: results, follows: follow, positions: map[logKey]api.LogPosition{}}
+	s := &backlogSearch{Range: r, c: c, results: results, follows: follow,
+		outputs: map[*api.LogSource]lineOutput{}, positions: map[logKey]api.LogPosition{}}
 	s.next, s.err = results.Next()
 	for _, p := range results.Positions() {
 		s.positions[logKey{p.AllocID, p.Task, p.Stream}] = p
@@ -81,8 +83,21 @@ func (s *backlogSearch) close() {
 	}
 }
 
-// isEmpty reports whether the search has found neither a line nor a gap.
+// output returns where a log's lines are printed.
+func (s *backlogSearch) output(source *api.LogSource) lineOutput {
+	out, known := s.outputs[source]
+	if !known {
+		out = s.outputOf(source)
+		s.outputs[source] = out
+	}
+	return out
+}
+
+// isEmpty reports whether the search has found neither a line to print nor a gap.
 func (s *backlogSearch) isEmpty() bool {
+	for s != nil && s.err == nil && s.output(s.next.Source).to == nil {
+		s.next, s.err = s.results.Next()
+	}
 	return s == nil || errors.Is(s.err, io.EOF) && len(s.results.Gaps()) == 0
 }
 
@@ -118,14 +133,9 @@ func (s *backlogSearch) skipSearched(t *timedLog) {
 
 // chunks yields the formatted lines.
 func (s *backlogSearch) chunks(yield func(logmerge.Chunk) bool) {
-	outputs, warned, last := map[*api.LogSource]lineOutput{}, map[logKey]bool{}, int64(0)
+	warned, last := map[logKey]bool{}, int64(0)
 	for ; s.err == nil; s.next, s.err = s.results.Next() {
-		line := s.next
-		out, known := outputs[line.Source]
-		if !known {
-			out = s.outputOf(line.Source)
-			outputs[line.Source] = out
-		}
+		line, out := s.next, s.output(s.next.Source)
 		if out.to == nil {
 			continue
 		}
@@ -224,6 +234,17 @@ func (s JobSet) outputOf(source *api.LogSource) lineOutput {
 		}
 	}
 	return lineOutput{}
+}
+
+// ProjectHasLogs reports whether a search for JobSet.Project finds a line.
+func ProjectHasLogs(c *cli.Context, client *api.Client, namespace, project string) bool {
+	results, err := client.SearchLogs(c.Ctx(), api.LogSearch{Project: project, Tail: 1}, api.Query{Namespace: namespace})
+	if err != nil {
+		return false
+	}
+	defer results.Close()
+	_, err = results.Next()
+	return err == nil
 }
 
 // FindJob is resolve.Job, but with a search it also finds a job that exists only in logs, and it needs
