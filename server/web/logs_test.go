@@ -117,6 +117,16 @@ func TestLogSearchMergesNodesByTime(t *testing.T) {
 	}
 }
 
+func TestFullTailOfOneJobHidesNoExpiryOfAnother(t *testing.T) {
+	w := newTestAPI(t)
+	w.withLogNodes(logNode{lines: []logsearch.Line{logLine("db", 3), logLine("web/dispatch-1", 4), logLine("web/dispatch-1", 5)},
+		gaps: []logsearch.Gap{{Kind: logsearch.GapExpired, Job: "db", Until: 1}, {Kind: logsearch.GapExpired, Job: "web", Until: 1},
+			{Kind: logsearch.GapExpired, Job: "web/dispatch-1", Until: 2}}})
+	if got, want := w.searchAs("", "project=shop&tail=2&tail_each=1"), "a:web/dispatch-15 a:web/dispatch-14 a:db3 expired(adb)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestLogSearchNamesNodesThatFail(t *testing.T) {
 	w := newTestAPI(t)
 	olderServer := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNotFound) })

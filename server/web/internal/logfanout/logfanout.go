@@ -72,7 +72,8 @@ func (s Search) Run(ctx context.Context, out *logsearch.Writer) error {
 			s.readNode(ctx, node, items)
 		})
 	}
-	tail, tailStart, tailIsFull := logsearch.NewTailCounter(s.Query), int64(math.MaxInt64), false
+	tail, tailStart := logsearch.NewTailCounter(s.Query), int64(math.MaxInt64)
+	hasFullTail := map[string]bool{} // by Gap.Job
 	for line := range logmerge.Sorted(streams, func(l logsearch.Line) int64 { return s.Query.SortKey(l.Time) }) {
 		if !tail.Add(line.Source) {
 			continue
@@ -80,7 +81,9 @@ func (s Search) Run(ctx context.Context, out *logsearch.Writer) error {
 		if err := out.Line(line); err != nil {
 			return err
 		}
-		tailStart, tailIsFull = min(tailStart, line.Time), tailIsFull || tail.IsFull(line.Source)
+		if tailStart = min(tailStart, line.Time); tail.IsFull(line.Source) {
+			hasFullTail[line.Job], hasFullTail[line.Service()], hasFullTail[""] = true, true, true
+		}
 		if tail.IsDone() || ctx.Err() != nil {
 			break
 		}
@@ -89,7 +92,7 @@ func (s Search) Run(ctx context.Context, out *logsearch.Writer) error {
 		return context.Cause(ctx)
 	}
 	for _, gap := range m.expired {
-		if !tailIsFull || gap.Until == 0 || gap.Until > tailStart {
+		if !tail.IsDone() && !hasFullTail[gap.Job] || gap.Until == 0 || gap.Until > tailStart {
 			out.Gap(gap)
 		}
 	}
