@@ -84,13 +84,21 @@ func syslogEncoder(t driver.LogTarget, s settings, hostname string, pid int) enc
 	return func(b []byte, l Line) []byte {
 		start := len(b)
 		b = l.Time.AppendFormat(fmt.Appendf(b, "<%d>%s", s.facility<<3|l.severity(), version), layout)
-		// Some receivers take a NUL for the end of a message, and the rest for a new one.
-		b = append(append(b, header...), bytes.ReplaceAll(l.Text, []byte{0}, []byte("#000"))...)
+		b = append(append(b, header...), escapeNUL(l.Text)...)
 		if countsOctets {
 			return slices.Insert(b, start, []byte(strconv.Itoa(len(b)-start)+" ")...)
 		}
 		return append(b, '\n')
 	}
+}
+
+// escapeNUL replaces each NUL, which some receivers take for the end of a message. It uses spaces if
+// the escapes would exceed MaxLineBytes, because the message must fit in a UDP datagram.
+func escapeNUL(text []byte) []byte {
+	if escaped := bytes.ReplaceAll(text, []byte{0}, []byte("#000")); len(escaped) <= MaxLineBytes {
+		return escaped
+	}
+	return bytes.ReplaceAll(text, []byte{0}, []byte{' '})
 }
 
 // headerWord returns text as a field of a syslog header: printable ASCII without spaces.

@@ -98,6 +98,22 @@ func FuzzHostFilesCountAsHostAccess(f *testing.F) {
 	})
 }
 
+// A message that does not fit would be retried for ever, and hold up all later lines.
+func TestLongestSyslogMessageFitsInUDPDatagram(t *testing.T) {
+	const maxDatagramBytes = 65507
+	c := shopWeb()
+	c.Env["zone"] = strings.Repeat("\xff]", maxFieldBytes/2-10)
+	target, omitted, err := NewTarget(Syslog, map[string]string{"env": "zone"}, c)
+	if err != nil || omitted != nil {
+		t.Fatal(omitted, err)
+	}
+	line := Line{Text: append(make([]byte, MaxLineBytes-3), "end"...)}
+	message := syslogEncoder(target, settings{format: rfc5424Micro}, "host", 1)(nil, line)
+	if len(message) > maxDatagramBytes || bytes.IndexByte(message, 0) >= 0 || !bytes.HasSuffix(message, []byte("end\n")) {
+		t.Errorf("got %d bytes that end in %q, want at most %d, without a NUL", len(message), message[len(message)-10:], maxDatagramBytes)
+	}
+}
+
 func FuzzTagsAndLinesStayInOneSyslogMessage(f *testing.F) {
 	f.Add("{{.Name}}\n<0>x", "a\x00<0>b")
 	f.Add(`{{index .ContainerLabels "a}}{{`, "")
