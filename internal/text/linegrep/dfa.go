@@ -16,7 +16,8 @@ const (
 	matched     = -2
 
 	rowSize = 256
-	// maxStates and maxWide limit the memory to about 2 MB. Beyond them, the DFA starts again.
+	// maxStates and maxWide limit the memory to about 2 MB, plus up to 10 KB per instruction of the
+	// program. Beyond them, the DFA starts again.
 	maxStates = 1024
 	maxWide   = 16 << 10
 )

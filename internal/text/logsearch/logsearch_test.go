@@ -14,7 +14,7 @@ import (
 
 func TestQuerySurvivesURLParameters(t *testing.T) {
 	want := Query{Jobs: []string{"a", "b/c"}, Project: "p", Group: "g", Task: "t", Alloc: cluster.ID{1}, Stream: "stderr",
-		Since: 1, Until: 2, Grep: `a&b\d`, Tail: 3, TailEach: true, Positions: true}
+		Since: 1, Until: 2, Grep: `a&b\d{0,1000}`, Tail: 3, TailEach: true, Positions: true}
 	if got, err := ParseQuery(want.Values()); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
@@ -22,7 +22,8 @@ func TestQuerySurvivesURLParameters(t *testing.T) {
 
 func TestInvalidQueriesAreRejected(t *testing.T) {
 	for _, text := range []string{"", "job=", "job=a&since=x", "job=a&tail=-1", "job=a&since=2&until=1", "job=a&type=both",
-		"job=a&grep=[", "job=a&alloc=12", "job=a&positions=maybe", "job=a&grep=" + strings.Repeat("x", maxGrepBytes+1)} {
+		"job=a&grep=[", "job=a&alloc=12", "job=a&positions=maybe", "job=a&grep=" + strings.Repeat("x", maxGrepBytes+1),
+		"job=a&grep=" + strings.Repeat("(.?){1000}", 100)} {
 		values, _ := url.ParseQuery(text)
 		if _, err := ParseQuery(values); cluster.CodeOf(err) != cluster.CodeInvalid {
 			t.Errorf("%.40q: got %v, want an invalid request", text, err)

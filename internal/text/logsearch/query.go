@@ -5,7 +5,7 @@ package logsearch
 
 import (
 	"net/url"
-	"regexp"
+	"regexp/syntax"
 	"slices"
 	"strconv"
 
@@ -38,8 +38,9 @@ type Query struct {
 	Positions bool
 }
 
-// maxGrepBytes limits a regular expression, which every node compiles.
-const maxGrepBytes = 1024
+// The limits of a regular expression, which every node compiles. Counted repetition multiplies the
+// instructions, and a search's time per byte and memory per DFA state grow with them.
+const maxGrepBytes, maxGrepInstructions = 1024, 2500
 
 // Values encodes the query as URL parameters.
 func (q Query) Values() url.Values {
@@ -114,8 +115,12 @@ func (q Query) validate() error {
 	case len(q.Grep) > maxGrepBytes:
 		return invalid("the regular expression is longer than %d bytes", maxGrepBytes)
 	}
-	if _, err := regexp.Compile(q.Grep); err != nil {
+	parsed, err := syntax.Parse(q.Grep, syntax.Perl)
+	if err != nil {
 		return invalid("%v; put a backslash before a special character to search for it", err)
+	}
+	if program, err := syntax.Compile(parsed.Simplify()); err != nil || len(program.Inst) > maxGrepInstructions {
+		return invalid("the regular expression is too complex: use * or + instead of large counts such as {1000}")
 	}
 	return nil
 }
