@@ -129,7 +129,7 @@ func (f *Forwarder) Run(ctx context.Context) {
 		return
 	}
 	if err != nil {
-		f.problems.send(fmt.Sprintf("the last lines of the finished task were not sent: %v", err))
+		f.problems.send(fmt.Sprintf("the last lines of the finished task may not have been sent: %v", err))
 	}
 	Remove(f.config.StatePath)
 }
@@ -163,8 +163,8 @@ func (f *Forwarder) follow(ctx, sending context.Context) error {
 		switch {
 		case err != nil && (sending.Err() != nil || ctx.Err() != nil):
 			return err
-		case err != nil && isLast && f.logsAreGone():
-			return errors.New("its logs were garbage collected before the receiver came back")
+		case (err != nil || !more) && isLast && f.logsAreGone():
+			return errors.New("its logs were garbage collected before the receiver had caught up")
 		case err != nil:
 			if f.disconnect(); failures > 0 { // a receiver that has only restarted is not worth a report
 				f.problems.reportFailure(err.Error())

@@ -173,6 +173,23 @@ func TestStalledReceiverLosesOnlyRotatedFiles(t *testing.T) {
 	task.wantReport("rotation deleted 2 of the task's log files")
 }
 
+func TestBacklogThatIsGarbageCollectedIsReported(t *testing.T) {
+	task := newTestTask(t)
+	f, l := task.newForwarder(), task.listen()
+	line := strings.Repeat("x", 1023) // 1,024 fill a file
+	for range 2 * 1024 {
+		task.stdout.Write([]byte(line + "\n"))
+	}
+	close(task.finished)
+	task.run(f)
+	_, expect := task.accept(l) // the socket's buffer is smaller than the first file
+	if err := os.RemoveAll(string(task.config.Tree)); err != nil {
+		t.Fatal(err)
+	}
+	expect(slices.Repeat([]string{line}, 1024)...)
+	task.wantReport("garbage collected")
+}
+
 func TestFinishedTaskGivesUpOnAnAbsentReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		task := newTestTask(t)
@@ -181,7 +198,7 @@ func TestFinishedTaskGivesUpOnAnAbsentReceiver(t *testing.T) {
 		close(task.finished)
 		<-done
 		task.wantReport("cannot send output")
-		task.wantReport("the last lines of the finished task were not sent")
+		task.wantReport("the last lines of the finished task may not have been sent")
 	})
 }
 
