@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/cluster/cluster/internal/files/atomicfile"
 )
@@ -35,7 +36,8 @@ func (c Config) isOff() bool { return c.Retention <= 0 || c.MaxBytes <= 0 }
 
 // Archive keeps the logs of allocations whose directories were removed. It is safe for concurrent use.
 type Archive struct {
-	config Config
+	config  Config
+	readers *semaphore.Weighted // see maxReaders
 
 	changeMu sync.Mutex          // held while the directory is loaded or changed; guards services
 	services map[string]*service // by directory name; nil until loaded
@@ -45,7 +47,7 @@ type Archive struct {
 }
 
 // New returns an archive. It reads nothing yet.
-func New(c Config) *Archive { return &Archive{config: c} }
+func New(c Config) *Archive { return &Archive{config: c, readers: semaphore.NewWeighted(maxReaders)} }
 
 // change calls edit with changeMu held and the services loaded.
 func (a *Archive) change(edit func() error) error {

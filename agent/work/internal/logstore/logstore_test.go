@@ -2,6 +2,7 @@ package logstore
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +13,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -200,6 +204,42 @@ func TestLinesOfSameTimeHaveOneOrderInBothDirections(t *testing.T) {
 	}
 	a.expect(ofJob("web"), "a1 aa1 b1 bb1 c1 cc1", "")
 	a.expect(Search{Query: logsearch.Query{Jobs: []string{"web"}, Tail: 5}}, "cc1 c1 bb1 b1 aa1", "")
+}
+
+// slowLog is a Log whose reads wait until resume is closed.
+type slowLog struct {
+	memoryLog
+	reads  *atomic.Int32
+	resume chan struct{}
+}
+
+func (l slowLog) Text(i int, buffer []byte) ([]byte, error) {
+	l.reads.Add(1)
+	<-l.resume
+	return l.memoryLog.Text(i, buffer)
+}
+
+func TestSearchesTakeTurnsToRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newTestArchive(t, 1<<30)
+		log := slowLog{linesAt("a", 1, 2), new(atomic.Int32), make(chan struct{})}
+		live := a.alloc("web", nil)
+		live.Logs[0].Log = log
+		var searches sync.WaitGroup
+		defer searches.Wait()
+		defer close(log.resume)
+		for range 5 {
+			searches.Go(func() { a.expect(ofJob("web"), "a1 a2", "", live) })
+		}
+		if synctest.Wait(); log.reads.Load() != maxReaders {
+			t.Fatalf("%d searches read at once, want %d", log.reads.Load(), maxReaders)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := a.Search(ctx, ofJob("web"), []*Alloc{live}, logsearch.NewWriter(httptest.NewRecorder())); err != context.DeadlineExceeded {
+			t.Errorf("a waiting search: got %v, want its context's error", err)
+		}
+	})
 }
 
 func TestOtherNamespacesAndEarlierOnesOfSameNameAreHidden(t *testing.T) {

@@ -13,11 +13,17 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/logindex"
 	"github.com/cluster/cluster/internal/text/linegrep"
 	"github.com/cluster/cluster/internal/text/logsearch"
 )
+
+// maxReaders is how many searches read and filter a block at once, which limits the cores that they
+// take from tasks. They take turns by block, so a search whose client has paused holds up no other.
+const maxReaders = 2
 
 // Search is a query with its scope on a node.
 type Search struct {
@@ -56,7 +62,7 @@ func (a *Archive) Search(ctx context.Context, s Search, live []*Alloc, out *logs
 	if err != nil {
 		return err
 	}
-	m := &merger{Search: s, matcher: matcher, out: out, tail: logsearch.NewTailCounter(s.Query)}
+	m := &merger{Search: s, matcher: matcher, readers: a.readers, out: out, tail: logsearch.NewTailCounter(s.Query)}
 	defer m.reader.Close()
 	if a.config.isOff() {
 		m.gap(logsearch.Gap{Kind: logsearch.GapExpired}, "keeps no logs of garbage-collected allocations, because its log archive is turned off")
@@ -98,6 +104,7 @@ type cursor struct {
 type merger struct {
 	Search
 	matcher *linegrep.Matcher
+	readers *semaphore.Weighted
 	out     *logsearch.Writer
 	tail    *logsearch.TailCounter
 	reader  fileReader
@@ -255,7 +262,11 @@ func (m *merger) run(ctx context.Context) error {
 			}
 			c.lines = c.lines[1:]
 		default:
-			if err := m.readBlock(c); err != nil {
+			if err := m.readers.Acquire(ctx, 1); err != nil {
+				return err
+			}
+			err := m.readBlock(c)
+			if m.readers.Release(1); err != nil {
 				m.unreadable(c.source.Job, err)
 			}
 		}
