@@ -173,6 +173,17 @@ type allocWriter struct {
 
 func (w *allocWriter) addLog(log TaskLog) error {
 	for i := range log.Blocks() {
+		times, err := log.Times(i)
+		if err == nil {
+			w.text, err = log.Text(i, w.text)
+		}
+		if err != nil {
+			return fmt.Errorf("read %s of task %q: %w", log.Stream, log.Task, err)
+		}
+		if len(w.text) == 0 {
+			continue
+		}
+		// A full file waits for the next block, because the name of the last file must say that it is the last.
 		if int64(len(w.file.content)) >= min(maxFileBytes, w.archive.config.MaxBytes/16) {
 			if err := w.commit(); err != nil {
 				return err
@@ -181,17 +192,8 @@ func (w *allocWriter) addLog(log TaskLog) error {
 				return err
 			}
 		}
-		times, err := log.Times(i)
-		if err == nil {
-			w.text, err = log.Text(i, w.text)
-		}
-		if err != nil {
-			return fmt.Errorf("read %s of task %q: %w", log.Stream, log.Task, err)
-		}
-		if len(w.text) > 0 {
-			w.file.addBlock(w.encoder, log, log.Span(i), w.text, times)
-			log.Rotated = false
-		}
+		w.file.addBlock(w.encoder, log, log.Span(i), w.text, times)
+		log.Rotated = false
 	}
 	return nil
 }

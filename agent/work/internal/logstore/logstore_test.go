@@ -402,6 +402,23 @@ func TestInterruptedAddIsRepeatedWithoutDuplicates(t *testing.T) {
 	}
 }
 
+func TestAllocationThatEndsAtFileBoundaryIsComplete(t *testing.T) {
+	a := newTestArchive(t, 1<<20)
+	alloc := a.alloc("web", noise(start, 8)) // fills one file
+	alloc.Logs = append(alloc.Logs, TaskLog{Task: "main", Stream: "stderr", Log: emptyBlocks{linesAt("", 1)}})
+	a.add(alloc, start)
+	alloc.Logs[0].Log = noise(start, 1) // a crash, while its directory was being removed
+	a.add(alloc, start)
+	if lines, _ := a.search(ofJob("web")); len(lines) != 8 {
+		t.Errorf("got %d lines, want 8", len(lines))
+	}
+}
+
+// emptyBlocks is a Log whose blocks have no text, like a last block whose line began in the previous one.
+type emptyBlocks struct{ memoryLog }
+
+func (emptyBlocks) Text(int, []byte) ([]byte, error) { return nil, nil }
+
 func TestUnreadableLogIsReportedAndOthersAreKept(t *testing.T) {
 	a := newTestArchive(t, 1<<30)
 	alloc := a.alloc("web", memoryLog{{start.UnixNano(), nil}})
