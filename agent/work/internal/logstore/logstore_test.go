@@ -272,6 +272,20 @@ func TestExpiredTimeIsReportedAfterRestart(t *testing.T) {
 	}
 }
 
+func TestSearchOfLiveAllocationReportsNoLossOfOthers(t *testing.T) {
+	a := newTestArchive(t, 1<<30)
+	expired := a.alloc("web", linesAt("old", start.UnixNano()))
+	a.add(expired, start)
+	a.trim(start.Add(8 * day))
+	live, s := a.alloc("web", linesAt("live", 1)), ofJob("web")
+	s.Alloc = expired.ID()
+	a.expect(s, "", "have expired", live)
+	s.Alloc = live.ID()
+	a.expect(s, "live1", "", live)
+	a.config.Retention = 0
+	a.expect(s, "live1", "", live)
+}
+
 func TestRotationIsReportedOnlyForItsTime(t *testing.T) {
 	a := newTestArchive(t, 1<<30)
 	alloc := a.alloc("web", linesAt("line", 20))

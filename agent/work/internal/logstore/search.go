@@ -64,7 +64,8 @@ func (a *Archive) Search(ctx context.Context, s Search, live []*Alloc, out *logs
 	}
 	m := &merger{Search: s, matcher: matcher, readers: a.readers, out: out, tail: logsearch.NewTailCounter(s.Query)}
 	defer m.reader.Close()
-	if a.config.isOff() {
+	m.isOfLiveAlloc = slices.ContainsFunc(live, func(alloc *Alloc) bool { return alloc.ID() == s.Alloc })
+	if a.config.isOff() && !m.isOfLiveAlloc {
 		m.gap(logsearch.Gap{Kind: logsearch.GapExpired}, "keeps no logs of garbage-collected allocations, because its log archive is turned off")
 	}
 	all, err := a.list()
@@ -110,6 +111,8 @@ type merger struct {
 	reader  fileReader
 	text    []byte // the block that was read last
 	cursors []*cursor
+
+	isOfLiveAlloc bool // so nothing that the archive has lost is missing from the result
 }
 
 func (m *merger) Len() int      { return len(m.cursors) }
@@ -176,7 +179,7 @@ func formatTime(at int64) string { return time.Unix(0, at).UTC().Format(time.RFC
 // addService adds the files of a service. An allocation that is in both places is read from the archive
 // only if it is complete there, and is then deleted from unarchived.
 func (m *merger) addService(s *service, unarchived map[cluster.ID]*Alloc) {
-	if lost := s.dropped; lost.reason != "" && lost.until >= m.Since && lost.createIndex >= m.MinIndex {
+	if lost := s.dropped; lost.reason != "" && lost.until >= m.Since && lost.createIndex >= m.MinIndex && !m.isOfLiveAlloc {
 		m.gap(logsearch.Gap{Kind: logsearch.GapExpired, Job: s.key.Job, Until: lost.until},
 			"has deleted logs of job %q up to %s, because %s", s.key.Job, formatTime(lost.until), dropCauses[lost.reason])
 	}
