@@ -197,6 +197,36 @@ func TestSearchMergesArchivedAndLiveLogs(t *testing.T) {
 	}
 }
 
+// oneBlock is a Log with all its lines in one block.
+type oneBlock []timedLine
+
+func (l oneBlock) Blocks() int   { return 1 }
+func (l oneBlock) Span(int) Span { return Span{l[0].at, l[len(l)-1].at} }
+
+func (l oneBlock) Times(int) (times []logindex.Record, _ error) {
+	var offset int64
+	for _, line := range l {
+		times, offset = append(times, logindex.Record{Offset: offset, Time: line.at}), offset+int64(len(line.text))+1
+	}
+	return times, nil
+}
+
+func (l oneBlock) Text(int, []byte) (text []byte, _ error) {
+	for _, line := range l {
+		text = append(append(text, line.text...), '\n')
+	}
+	return text, nil
+}
+
+func TestLinesWithinBlockAreSelectedAndMergedByTheirOwnTimes(t *testing.T) {
+	a := newTestArchive(t, 1<<30)
+	alloc := a.alloc("web", linesAt("b", 3))
+	alloc.Logs = append(alloc.Logs, TaskLog{Task: "main", Stream: "stderr", Log: oneBlock(linesAt("a", 1, 2, 4, 5))})
+	a.add(alloc, start)
+	a.expect(Search{Query: logsearch.Query{Project: "shop", Since: 2, Until: 5}}, "a2 b3 a4", "")
+	a.expect(Search{Query: logsearch.Query{Project: "shop", Tail: 4}}, "a5 a4 b3 a2", "")
+}
+
 func TestLinesOfSameTimeHaveOneOrderInBothDirections(t *testing.T) {
 	a := newTestArchive(t, 1<<30)
 	for _, prefix := range []string{"a", "b", "c"} {
@@ -244,7 +274,7 @@ func TestSearchesTakeTurnsToRead(t *testing.T) {
 
 func TestOtherNamespacesAndEarlierOnesOfSameNameAreHidden(t *testing.T) {
 	a := newTestArchive(t, 1<<30)
-	a.add(a.alloc("web", linesAt("expired", 1)), start)
+	a.add(a.alloc("web", linesAt("expired", start.UnixNano())), start)
 	a.add(a.alloc("web", linesAt("old", 2)), start.Add(8*day))
 	a.add(a.alloc("gone", linesAt("old", 2)), start.Add(8*day))
 	a.add(a.alloc("web", linesAt("new", 3)), start.Add(8*day))
@@ -333,7 +363,7 @@ func TestFullDiskEmptiesArchiveAndIsReported(t *testing.T) {
 	a.expect(ofJob("quiet"), "quiet1", "")
 	a.expect(ofJob("noisy"), "", "disk was too full")
 	a.excess = func() int64 { return 1 << 30 }
-	a.add(a.alloc("late", linesAt("late", start.UnixNano())), start)
+	a.add(a.alloc("late", memoryLog{{start.UnixNano(), nil}}), start) // reading it would fail
 	a.expect(ofJob("late"), "", "disk was too full")
 	if files := a.paths("*.zst"); len(files) > 0 {
 		t.Errorf("files remain on a full disk: %q", files)
@@ -500,6 +530,7 @@ func FuzzDecodeTimes(f *testing.F) {
 func FuzzParseFileName(f *testing.F) {
 	f.Add(fileName{archived: start, span: Span{1, 2}, createIndex: 3, bytes: 4, part: 5, alloc: cluster.ID{6}}.String())
 	f.Add(keyFile)
+	f.Add("1_2_3_4_5_6_not-an-id.zst")
 	f.Fuzz(func(t *testing.T, text string) {
 		if name, ok := parseFileName(text); ok && name.String() != text {
 			t.Errorf("%q was read as %q", text, name)
