@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -84,6 +85,13 @@ func TestBlocksHaveWholeLinesWithTheirTimesAcrossFiles(t *testing.T) {
 		if err != nil || !strings.HasSuffix(block, "\n") {
 			t.Fatalf("block %d: got %v, or it ends within a line", i, err)
 		}
+		offset := int64(0)
+		for line := range strings.Lines(block) {
+			if !slices.ContainsFunc(times, func(r logindex.Record) bool { return r.Offset == offset }) {
+				t.Fatalf("block %d: the line %.8q has no time", i, line)
+			}
+			offset += int64(len(line))
+		}
 		for _, record := range times {
 			line := block[strings.LastIndexByte(block[:record.Offset], '\n')+1:]
 			if !strings.HasPrefix(line, fmt.Sprint(record.Time/1e9, " ")) {
@@ -123,6 +131,24 @@ func TestSnapshotIgnoresLinksAndLimitsSparseFiles(t *testing.T) {
 	}
 	if s := snapshotOf(t, tree); s.Blocks()*logstore.BlockBytes > 11<<20 || !s.IsRotated() {
 		t.Errorf("got %d blocks, rotated %t, want at most what the task may keep", s.Blocks(), s.IsRotated())
+	}
+}
+
+func TestSnapshotNoticesRotationAndFollowsNoLaterLink(t *testing.T) {
+	tree := writeRotatedLog(t, "one\ntwo\n", 4)
+	path := func(name string) string { return filepath.Join(string(tree), logsDir, name) }
+	if err := os.Rename(path("web.stdout.0"), path("../data")); err != nil {
+		t.Fatal(err)
+	}
+	s := snapshotOf(t, tree)
+	if !s.IsRotated() {
+		t.Error("the missing first file was not noticed")
+	}
+	if err := errors.Join(os.Remove(path("web.stdout.1")), os.Symlink("../data", path("web.stdout.1"))); err != nil {
+		t.Fatal(err)
+	}
+	if text, err := s.Text(0, nil); err == nil {
+		t.Errorf("read %q through a link", text)
 	}
 }
 
