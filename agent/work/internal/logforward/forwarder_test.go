@@ -218,6 +218,7 @@ func TestFlappingReceiverIsReportedOncePerInterval(t *testing.T) {
 func FuzzLinesDoNotDependOnHowTheLogIsRead(f *testing.F) {
 	f.Add("one\r\n\ntwo", uint16(4))
 	f.Add(strings.Repeat("x", logdriver.MaxLineBytes)+"\ny\n", uint16(logdriver.MaxLineBytes))
+	f.Add(strings.Repeat("x", logdriver.MaxLineBytes+1)+"\n", uint16(100))
 	f.Fuzz(func(t *testing.T, text string, cut uint16) {
 		split := func(parts ...string) (all []string) {
 			var s streamReader
