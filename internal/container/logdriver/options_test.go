@@ -18,7 +18,7 @@ func shopWeb() Container {
 		Task: driver.Task{AllocID: id, Namespace: "default", JobID: "shop-web", Name: "web", NodeName: "a",
 			JobMeta: map[string]string{cluster.MetaComposeProject: "shop"}},
 		Name: "front", Image: "nginx:1", ImageID: "sha256:fedcba9876543210",
-		Labels: map[string]string{"com.example.team": "red", "zone": "label", "project": "other", "_SYSTEMD_UNIT": "x", "object.pid": "1"},
+		Labels: map[string]string{"com.example.team": "red", "zone": "label", "project": "other", "job": "other", "_SYSTEMD_UNIT": "x", "object.pid": "1"},
 		Env:    map[string]string{"zone": "a\"]\\\nMESSAGE=forged", "PASSWORD": "secret", "HUGE": strings.Repeat("x", maxFieldBytes)},
 	}
 }
@@ -75,7 +75,7 @@ func TestSelectedFieldsCannotReplaceReservedOnes(t *testing.T) {
 	if f["project"] != "shop" || f["com_example_team"] != "red" || f["zone"] == "label" || f["password"] != "" || f["systemd_unit"] != "x" {
 		t.Errorf("fields: %q", f)
 	}
-	if got := fmt.Sprint(omitted); got != "[HUGE object.pid project]" {
+	if got := fmt.Sprint(omitted); got != "[HUGE job object.pid project]" {
 		t.Errorf("omitted: %s", got)
 	}
 }
