@@ -143,7 +143,7 @@ func (n *Node) areLogsPurged(r *allocRunner) bool {
 // parseLogSearch returns the search of a request, and the allocations that it covers.
 func (n *Node) parseLogSearch(r *http.Request) (s logstore.Search, covered []*allocRunner, err error) {
 	params := r.URL.Query()
-	s = logstore.Search{Namespace: params.Get("namespace"), NodeName: n.Self().Name}
+	s = logstore.Search{Namespace: params.Get("namespace"), NodeName: n.Self().Name, Denied: params["deny"]}
 	if s.Query, err = logsearch.ParseQuery(params); err != nil {
 		return s, nil, err
 	}
@@ -174,7 +174,9 @@ func (n *Node) serveLogSearch(w http.ResponseWriter, r *http.Request) error {
 				Message: fmt.Sprintf("node %s cannot list the logs of %s, so they are missing: %v", search.NodeName, logs.Source.AllocName, err)})
 		}
 		for _, position := range logs.positions {
-			out.Position(position)
+			if !search.Denies(logs.Source.Job) {
+				out.Position(position)
+			}
 		}
 		live = append(live, logs.Alloc)
 	}

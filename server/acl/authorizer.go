@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/text/wildcard"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -188,27 +189,6 @@ func (s *scope) grant(capabilities map[api.Capability]bool) {
 // allows reports whether the scope grants the capability and has no deny.
 func (s *scope) allows(c api.Capability) bool { return s.grants[c] && !s.grants[deny] }
 
-// globMatch reports whether name matches pattern, in which * matches any text, including none.
-func globMatch(pattern, name string) bool {
-	parts := strings.Split(pattern, "*")
-	if len(parts) == 1 {
-		return pattern == name
-	}
-	first, last := parts[0], parts[len(parts)-1]
-	if !strings.HasPrefix(name, first) || len(name) < len(first)+len(last) || !strings.HasSuffix(name, last) {
-		return false
-	}
-	rest := name[len(first) : len(name)-len(last)]
-	for _, part := range parts[1 : len(parts)-1] {
-		i := strings.Index(rest, part)
-		if i < 0 {
-			return false
-		}
-		rest = rest[i+len(part):]
-	}
-	return true
-}
-
 // bestMatch returns the scope with the most specific matching pattern, or nil.
 func bestMatch(list []scope, name string) *scope {
 	var best *scope
@@ -219,7 +199,7 @@ func bestMatch(list []scope, name string) *scope {
 		return len(pattern) - strings.Count(pattern, "*")
 	}
 	for i := range list {
-		if s := &list[i]; globMatch(s.pattern, name) && (best == nil || weight(s.pattern) > weight(best.pattern)) {
+		if s := &list[i]; wildcard.Match(s.pattern, name) && (best == nil || weight(s.pattern) > weight(best.pattern)) {
 			best = s
 		}
 	}
@@ -270,7 +250,7 @@ func (a *Authorizer) May(c api.Capability, resource Resource) bool {
 	}
 	has := s.grants[c]
 	for i := range s.jobs {
-		if job := &s.jobs[i]; resource.Job != "" && (globMatch(job.pattern, resource.Job) || globMatch(job.pattern, parentJobID(resource.Job))) {
+		if job := &s.jobs[i]; resource.Job != "" && (wildcard.Match(job.pattern, resource.Job) || wildcard.Match(job.pattern, parentJobID(resource.Job))) {
 			if job.grants[deny] {
 				return false
 			}
@@ -278,6 +258,21 @@ func (a *Authorizer) May(c api.Capability, resource Resource) bool {
 		}
 	}
 	return has
+}
+
+// DeniedJobs returns the patterns of the jobs that a rule denies to the caller in a namespace, on a
+// node. In a pattern, * matches any text.
+func (a *Authorizer) DeniedJobs(namespace string, node cluster.ID) (patterns []string) {
+	s := bestMatch(a.namespaces, namespace)
+	if s == nil || a.all || !a.operatedNode.IsZero() && node == a.operatedNode {
+		return nil
+	}
+	for _, job := range s.jobs {
+		if job.grants[deny] {
+			patterns = append(patterns, job.pattern)
+		}
+	}
+	return patterns
 }
 
 // Some reports whether the caller has the capability on anything in the namespace. Such a caller

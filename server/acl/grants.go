@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/text/wildcard"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
@@ -69,7 +70,7 @@ func OverriddenByGrant(sn *state.Snapshot, job cluster.JobKey) (names []string) 
 			continue
 		}
 		rules, err := parseStored(policy.Rules)
-		if err == nil && slices.ContainsFunc(rules.Namespaces, func(r NamespaceRule) bool { return globMatch(r.Name, job.Namespace) }) &&
+		if err == nil && slices.ContainsFunc(rules.Namespaces, func(r NamespaceRule) bool { return wildcard.Match(r.Name, job.Namespace) }) &&
 			!slices.ContainsFunc(rules.Namespaces, func(r NamespaceRule) bool { return r.Name == job.Namespace }) {
 			names = append(names, policy.Name)
 		}

@@ -16,7 +16,8 @@ var (
 	LogsSearch = Route{Method: "GET", Path: "/v1/logs", Needs: ReadLogs, Kind: Local}
 	LogsPurge  = Route{Method: "DELETE", Path: "/v1/logs/{job}", Needs: SubmitJob, Kind: Write}
 	// NodeLogsSearch is LogsSearch on one node. It leaves out the allocations that were created
-	// before the Raft index ?min_index, which belong to an earlier namespace of the same name.
+	// before the Raft index ?min_index, which belong to an earlier namespace of the same name, and
+	// those of the jobs that match a pattern in ?deny.
 	NodeLogsSearch = Route{Method: "GET", Path: "/v1/client/logs", Needs: ActAsServer, Kind: OnNode, Global: true}
 	// NodeLogsJobs takes the same parameters, and returns the IDs of the project's jobs that have
 	// logs on the node.

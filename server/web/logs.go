@@ -90,8 +90,9 @@ func (h *handlerBase) requestNode(ctx context.Context, node cluster.ID, method, 
 }
 
 // nodeURL returns the URL of a node's route for the query.
-func (s logSearch) nodeURL(route api.Route, query logsearch.Query) string {
+func (s logSearch) nodeURL(route api.Route, query logsearch.Query, node cluster.ID) string {
 	values := query.Values()
+	values["deny"] = s.authorizer.DeniedJobs(s.namespace.Name, node)
 	values.Set("namespace", s.namespace.Name)
 	if s.namespace.Name != cluster.DefaultNamespace { // which cannot be deleted
 		values.Set("min_index", strconv.FormatUint(s.namespace.CreateIndex, 10))
@@ -104,7 +105,7 @@ func (s logSearch) nodeURL(route api.Route, query logsearch.Query) string {
 func (s logSearch) open(ctx context.Context, node *cluster.Node) (body io.ReadCloser, denied []logsearch.Gap, err error) {
 	query, jobs := s.query, s.query.Jobs
 	if len(jobs) == 0 {
-		if jobs, err = decodeResponse[[]string](s.requestNode(ctx, node.ID, http.MethodGet, s.nodeURL(api.NodeLogsJobs, query))); err != nil {
+		if jobs, err = decodeResponse[[]string](s.requestNode(ctx, node.ID, http.MethodGet, s.nodeURL(api.NodeLogsJobs, query, node.ID))); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -119,7 +120,7 @@ func (s logSearch) open(ctx context.Context, node *cluster.Node) (body io.ReadCl
 	if len(query.Jobs) == 0 {
 		return nil, denied, nil
 	}
-	body, err = s.requestNode(ctx, node.ID, http.MethodGet, s.nodeURL(api.NodeLogsSearch, query))
+	body, err = s.requestNode(ctx, node.ID, http.MethodGet, s.nodeURL(api.NodeLogsSearch, query, node.ID))
 	return body, denied, err
 }
 

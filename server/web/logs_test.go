@@ -157,6 +157,20 @@ func TestLogSearchNeedsReadLogsForEachJob(t *testing.T) {
 	}
 }
 
+func TestNodesLearnWhichLaunchesAreDenied(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{
+		"web": "namespace \"default\" {\n job \"web\" { capabilities = [\"read-logs\"] }\n job \"web/dispatch-*\" { capabilities = [\"deny\"] }\n}",
+	})
+	var denied []string
+	w.withLogNodes(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		denied = r.URL.Query()["deny"]
+		logsearch.NewWriter(rw).End()
+	}))
+	if w.searchAs("web", "job=web&deny=other"); fmt.Sprint(denied) != "[web/dispatch-*]" {
+		t.Errorf("the node got %q, want the policy's pattern", denied)
+	}
+}
+
 func TestClientOperatorSearchesOnlyOwnNode(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	w.withLogNodes(logNode{lines: []logsearch.Line{logLine("web", 1)}}, logNode{lines: []logsearch.Line{logLine("web", 2)}})

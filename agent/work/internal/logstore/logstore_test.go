@@ -286,6 +286,36 @@ func TestOtherNamespacesAndEarlierOnesOfSameNameAreHidden(t *testing.T) {
 	a.expect(Search{Query: s.Query, Namespace: "other"}, "", "")
 }
 
+func TestResultDoesNotDependOnLinesOfDeniedLaunch(t *testing.T) {
+	a := newTestArchive(t, 1<<20)
+	a.add(a.alloc("web/dispatch-1", linesAt("open", 1)), start)
+	a.add(a.alloc("web/dispatch-2", linesAt("secret", 2)), start)
+	for grep, want := range map[string]string{"": "open1", "secret": "", "other": ""} {
+		s := ofJob("web")
+		s.Denied, s.Grep, s.Tail = []string{"*-2"}, grep, 1
+		a.expect(s, want, `leaves out launches of job "web"`)
+	}
+}
+
+func TestUnreadableDirectoryIsNotTakenForEmpty(t *testing.T) {
+	a := newTestArchive(t, 1<<20)
+	a.add(a.alloc("web", linesAt("line", 1)), start)
+	dir, away := filepath.Join(a.config.Dir, a.alloc("web", nil).serviceKey().dirName()), filepath.Join(t.TempDir(), "away")
+	if err := errors.Join(os.Rename(dir, away), os.Symlink(dir, dir)); err != nil { // a loop, which even root cannot open
+		t.Fatal(err)
+	}
+	a.restart()
+	if err := a.Trim(start); err == nil {
+		t.Error("Trim reports no error")
+	}
+	a.expect(ofJob("web"), "", "cannot read its log archive")
+	if err := errors.Join(os.Remove(dir), os.Rename(away, dir)); err != nil {
+		t.Fatal(err)
+	}
+	a.trim(start)
+	a.expect(ofJob("web"), "line1", "")
+}
+
 func TestExpiredTimeIsReportedAfterRestart(t *testing.T) {
 	a := newTestArchive(t, 1<<30)
 	at := start.UnixNano()

@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/driver/logindex"
 	"github.com/cluster/cluster/internal/text/linegrep"
 	"github.com/cluster/cluster/internal/text/logsearch"
+	"github.com/cluster/cluster/internal/text/wildcard"
 )
 
 // maxReaders is how many searches read and filter a block at once, which limits the cores that they
@@ -31,6 +32,14 @@ type Search struct {
 	Namespace string
 	MinIndex  uint64 // allocations with a lower CreateIndex are left out
 	NodeName  string // for messages
+	// Denied has patterns of jobs whose logs are not read. A policy can deny single launches of a job,
+	// and the result must not depend on their lines.
+	Denied []string
+}
+
+// Denies reports whether the job matches a pattern of Denied.
+func (s Search) Denies(job string) bool {
+	return slices.ContainsFunc(s.Denied, func(pattern string) bool { return wildcard.Match(pattern, job) })
 }
 
 // Covers reports whether the search can select a log of the allocation.
@@ -79,6 +88,8 @@ func (a *Archive) Search(ctx context.Context, s Search, live []*Alloc, out *logs
 	for i := range all {
 		if s.coversService(&all[i]) {
 			m.addService(&all[i], unarchived)
+		} else if all[i].loadErr != nil {
+			m.unreadable("", all[i].loadErr)
 		}
 	}
 	for _, alloc := range unarchived {
@@ -205,6 +216,11 @@ func (m *merger) addAlloc(alloc *Alloc, part int) {
 		source := alloc.SourceOf(log.Task, log.Stream)
 		if !m.Selects(source) || m.tail.IsFull(source) || log.Blocks() == 0 {
 			continue
+		}
+		if m.Denies(source.Job) {
+			m.gap(logsearch.Gap{Kind: logsearch.GapDenied, Job: source.Service()},
+				"leaves out launches of job %q, because you lack the capability read-logs for them", source.Service())
+			return
 		}
 		if log.Rotated {
 			m.reportRotation(alloc, log)

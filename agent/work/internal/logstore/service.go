@@ -13,6 +13,7 @@ import (
 	"slices"
 	"sort"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/cluster/cluster/internal/files/atomicfile"
@@ -72,13 +73,17 @@ type service struct {
 	oldest      time.Time // when the first of its files was archived
 	createIndex uint64    // of its newest allocation
 	dropped     dropMark
+	loadErr     error // if set, the directory may have files that are not counted
 }
 
 // loadService reads a directory, and removes what a crash has left in it.
 func loadService(dir string) *service {
 	s := &service{dir: dir}
 	os.Remove(filepath.Join(dir, tempFile))
-	names, _ := readNames(dir)
+	names, err := readNames(dir)
+	if err != nil && !errors.Is(err, syscall.ENOTDIR) {
+		s.loadErr = err
+	}
 	for _, name := range names {
 		var mark dropMark
 		if _, err := fmt.Sscanf(name, dropMarkFormat, &mark.until, &mark.createIndex, &mark.reason); err == nil && mark.until >= s.dropped.until {

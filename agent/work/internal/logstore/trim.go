@@ -26,7 +26,11 @@ func (a *Archive) Trim(now time.Time) error {
 func (a *Archive) trimLocked(now time.Time) error {
 	var errs []error
 	cutoff := now.Add(-a.config.Retention)
-	for _, s := range a.services {
+	for name, s := range a.services {
+		if s.loadErr != nil {
+			s = loadService(s.dir)
+			a.services[name], errs = s, append(errs, s.loadErr)
+		}
 		switch {
 		case a.config.isOff():
 			errs = append(errs, a.removeServiceLocked(s))
@@ -95,7 +99,7 @@ func fairShare(sizes []int64, allowed int64) int64 {
 // servicesToForget returns the services without files whose last lines are before cutoff, and the
 // oldest of those that take more than a tenth of the size limit.
 func servicesToForget(all []*service, maxBytes int64, cutoff time.Time) []*service {
-	empty := slices.DeleteFunc(all, func(s *service) bool { return s.fileBytes > 0 })
+	empty := slices.DeleteFunc(all, func(s *service) bool { return s.fileBytes > 0 || s.loadErr != nil })
 	lists.Sort(empty, func(a, b *service) int { return cmp.Compare(b.dropped.until, a.dropped.until) })
 	kept := min(len(empty), maxRemembered, int(maxBytes/10/serviceBytes))
 	for kept > 0 && (empty[kept-1].dropped.reason == "" || time.Unix(0, empty[kept-1].dropped.until).Before(cutoff)) {
