@@ -448,3 +448,22 @@ func TestProblemWithAnotherCauseAndLaterRebootAreIncidentsOfTheirOwn(t *testing.
 		"02:03-02:04 problem down", "  02:03-02:04 problem at risk without 0a000000",
 		"02:06-02:06 reboot Node a rebooted or was shut down")
 }
+
+func TestRecorderResumesSoonAfterAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &testCluster{t: t, store: state.New(), now: time.Now()}
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+		defer cancel()
+		stall := 30 * time.Second
+		err := Run(ctx, Config{Store: c.store, Supported: func() bool { return true },
+			Apply: func(_ context.Context, command state.Command) (state.Result, error) { return c.apply(command), nil },
+			Input: func() (Input, bool) {
+				timeutil.Sleep(ctx, stall)
+				stall = 0
+				return Input{Now: time.Now(), ClusterTime: time.Now(), Snapshot: c.sn(), Problems: []api.Problem{{ID: "outage"}}}, true
+			}})
+		if got := c.list(api.IncidentFilter{}).Incidents; err != nil || len(got) != 1 {
+			t.Errorf("got %+v, %v; want the outage", got, err)
+		}
+	})
+}

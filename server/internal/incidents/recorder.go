@@ -28,6 +28,8 @@ const (
 	// 1/costFactor of a core.
 	minInterval = time.Second
 	costFactor  = 100
+	// maxPause limits that slowdown, because a look also takes long if the host stalls during it.
+	maxPause = 30 * time.Second
 	// pollInterval is the time between them if no allocation, deployment or node changes. Problems also depend
 	// on gossip and on the time.
 	pollInterval = 10 * time.Second
@@ -51,7 +53,7 @@ func Run(ctx context.Context, c Config) error {
 				wait = minProblemAge - minInterval
 			}
 			next := observe(h, in)
-			pause = max(minInterval, costFactor*time.Since(start))
+			pause = min(max(minInterval, costFactor*time.Since(start)), maxPause)
 			if swaps := h.swapsTo(next, in.Snapshot); len(swaps) > 0 {
 				if _, err := c.Apply(ctx, &state.SwapMeta{At: in.Now.UnixNano(), Swaps: swaps}); err != nil {
 					return err
