@@ -42,7 +42,9 @@ const (
 	// would take more than 1/pollCostFactor of a core.
 	maxPollInterval = 5 * time.Second
 	pollCostFactor  = 20
-	maxRetryAfter   = time.Hour // the longest delay that a receiver can request
+	// maxPollPause limits that slowdown, because a look also takes long if the host stalls during it.
+	maxPollPause  = 30 * time.Second
+	maxRetryAfter = time.Hour // the longest delay that a receiver can request
 	// A message is dropped if it is older than maxMessageAge, or if maxQueued newer ones wait.
 	maxMessageAge = 24 * time.Hour
 	maxQueued     = 50
@@ -171,7 +173,7 @@ func (n *notifier) queueMessages(ctx, term context.Context, channels []storedCha
 				return err
 			}
 		}
-		timeutil.Sleep(ctx, max(interval, pollCostFactor*cost))
+		timeutil.Sleep(ctx, max(interval, min(pollCostFactor*cost, maxPollPause)))
 	}
 	return nil
 }

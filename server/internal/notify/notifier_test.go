@@ -30,7 +30,8 @@ type testLeader struct {
 	index    uint64
 	problems []api.Problem
 	polls    int
-	failure  *sendError // of each attempt; nil accepts it
+	stall    time.Duration // of the next poll
+	failure  *sendError    // of each attempt; nil accepts it
 	deposed  bool
 	readOnly bool
 	attempts int
@@ -76,7 +77,9 @@ func (l *testLeader) elect() {
 			return err
 		},
 		Problems: func() (all []api.Problem) {
-			l.with(func() { l.polls, all = l.polls+1, l.problems })
+			var stall time.Duration
+			l.with(func() { l.polls, all, stall, l.stall = l.polls+1, l.problems, l.stall, 0 })
+			<-time.After(stall)
 			return all
 		}}}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -167,6 +170,16 @@ func TestIdleNotifierDoesNothing(t *testing.T) {
 		if l.pass(time.Hour, "a"); l.store.Snapshot().Index() != before {
 			t.Error("the notifier writes although nothing changes")
 		}
+	})
+}
+
+func TestNotifierResumesSoonAfterAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestLeader(t)
+		l.with(func() { l.stall = time.Minute })
+		l.put("hook", api.ChannelWebhook)
+		l.pass(4*time.Minute, "node!")
+		l.expect("Critical: node")
 	})
 }
 
