@@ -130,8 +130,33 @@ func (o *observer) failure(a *cluster.Allocation, task string, e *cluster.TaskEv
 	if i.End.IsZero() && a.Job.ParentID == "" && (last.ServerTerminal() || last.ClientStatus == cluster.ClientComplete) {
 		i.End = later(i.Start, fromNanos(last.ModifyTime))
 	}
+	series := strings.Join([]string{"task", i.Namespace, i.JobID, a.TaskGroup, task}, "/")
+	if i.End.IsZero() && a.Job.ParentID == "" && o.isAbandoned(last) { // the state does not have the time of that
+		i.End = i.Start
+		if r, found := o.find(series, i.Start); found && r.isOpen() {
+			i.End = later(i.Start, o.Now)
+		}
+	}
 	i.Title = subject(i) + outcome
-	return occurrence{strings.Join([]string{"task", i.Namespace, i.JobID, a.TaskGroup, task}, "/"), i}
+	return occurrence{series, i}
+}
+
+// isAbandoned reports whether an allocation has failed, and no replacement is to come. The scheduler stops
+// only live allocations, so its desired status does not show that.
+func (o *observer) isAbandoned(a *cluster.Allocation) bool {
+	job := o.Snapshot.Job(a.Namespace(), a.JobID())
+	switch {
+	case !a.ClientStatus.Terminal():
+		return false
+	case job == nil || job.Stop || job.CreateIndex != a.Job.CreateIndex || job.Group(a.TaskGroup) == nil:
+		return true
+	case a.Role.Beside():
+		d := o.Snapshot.Deployment(a.DeploymentID)
+		return d == nil || !d.Active()
+	case job.IsSystem():
+		return o.Snapshot.Node(a.NodeID) == nil
+	}
+	return int(a.Index) >= job.Group(a.TaskGroup).Count
 }
 
 // endOfOutput returns a time just after the output of a failed run. Output can reach the log after the exit, but

@@ -1,6 +1,7 @@
 package incidents
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -466,4 +467,53 @@ func TestRecorderResumesSoonAfterAStall(t *testing.T) {
 			t.Errorf("got %+v, %v; want the outage", got, err)
 		}
 	})
+}
+
+func TestFailureEndsWhenItsAllocationIsNoLongerWanted(t *testing.T) {
+	for name, one := range map[string]struct {
+		kind   string
+		role   cluster.Role
+		change func(*testCluster, *cluster.Job, cluster.Deployment)
+	}{
+		"stopped": {change: func(c *testCluster, job *cluster.Job, _ cluster.Deployment) {
+			c.apply(&state.DeregisterJob{At: c.at(), Namespace: job.Namespace, ID: job.ID})
+		}},
+		"scaled down": {change: func(c *testCluster, job *cluster.Job, _ cluster.Deployment) { c.submit(newJob("web", job.Type, 1)) }},
+		"group removed": {change: func(c *testCluster, job *cluster.Job, _ cluster.Deployment) {
+			next := newJob("web", job.Type, 2)
+			next.TaskGroups[0].Name = "other"
+			c.submit(next)
+		}},
+		"canary of a failed deployment": {role: cluster.RoleCanary, change: func(c *testCluster, job *cluster.Job, d cluster.Deployment) {
+			d.Status = cluster.DeploymentFailed
+			c.commit(job, cluster.Plan{Deployments: []cluster.Deployment{d}})
+		}},
+		"node removed": {kind: cluster.JobTypeSystem, change: func(c *testCluster, _ *cluster.Job, _ cluster.Deployment) {
+			c.apply(&state.DeleteNode{At: c.at(), ID: nodeB})
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newTestCluster(t)
+			job := c.submit(newJob("web", cmp.Or(one.kind, cluster.JobTypeService), 2))
+			d := cluster.Deployment{ID: c.newID(), Namespace: job.Namespace, JobID: job.ID, JobSpecModifyIndex: job.JobModifyIndex, JobCreateIndex: job.CreateIndex,
+				Status: cluster.DeploymentRunning, TaskGroups: map[string]cluster.DeploymentGroup{"app": {DesiredTotal: 2}}}
+			a := c.commit(job, cluster.Plan{Deployments: []cluster.Deployment{d}, Places: []cluster.Placement{{NodeID: nodeB, Index: 1, DeploymentID: d.ID, Role: one.role}}})[0]
+			c.report(a, started, exited(1), notRestarting)
+			expectEnd := func(want time.Time) {
+				t.Helper()
+				c.record()
+				all := c.list(api.IncidentFilter{}).Incidents
+				if at := slices.IndexFunc(all, func(i api.Incident) bool { return i.Kind == api.IncidentExit }); at < 0 || !all[at].End.Equal(want) {
+					t.Fatalf("got %+v, want an exit with the end %s", all, want)
+				}
+			}
+			expectEnd(time.Time{})
+			c.pass(time.Hour)
+			end := c.now
+			one.change(c, job, *c.sn().Deployment(d.ID))
+			expectEnd(end)
+			c.pass(time.Hour)
+			expectEnd(end)
+		})
+	}
 }
