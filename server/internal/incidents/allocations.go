@@ -41,12 +41,12 @@ func (o *observer) observeAllocations() {
 // failures returns the events of a task that are an unrequested exit, a failed start, a restart by a
 // health check, or an OOM kill.
 func failures(t *cluster.TaskState) (found []*cluster.TaskEvent) {
-	requested := len(t.Events) >= cluster.MaxTaskEvents // the request may have been dropped from the list
+	requested, started := false, false
 	for i := range t.Events {
 		e, failed := &t.Events[i], false
 		switch e.Type {
 		case cluster.EventStarted:
-			requested = false
+			requested, started = false, true
 		case cluster.EventRestartSignaled:
 			requested, failed = true, e.Details != nil && e.Details.Cause == cluster.CauseCheckFailing
 		case cluster.EventKilling, cluster.EventSiblingFailed, cluster.EventLeaderDead, cluster.EventMainDead:
@@ -58,7 +58,9 @@ func failures(t *cluster.TaskState) (found []*cluster.TaskEvent) {
 			}
 			restarts := next.Type == cluster.EventRestarting
 			succeeded := e.Details == nil || e.Details.ExitCode == 0 && e.Details.Signal == 0 && !e.Details.OOMKilled
-			failed = !requested && !isReboot(&next) && (!succeeded || restarts || t.Failed && next.Type == cluster.EventNotRestarting)
+			// A request comes shortly before its exit, so near the start of a full list it may have been dropped.
+			mayBeRequested := requested || !started && len(t.Events) >= cluster.MaxTaskEvents && i < cluster.MaxTaskEvents/2
+			failed = !mayBeRequested && !isReboot(&next) && (!succeeded || restarts || t.Failed && next.Type == cluster.EventNotRestarting)
 		case cluster.EventDriverFailure, cluster.EventSetupFailure, cluster.EventFailedValidation:
 			failed = true
 		default:

@@ -78,6 +78,7 @@ func TestOnlyUnrequestedExitsAreFailures(t *testing.T) {
 		"completed":               {[]cluster.TaskEvent{started, exited(0)}, 0},
 		"stopped by its host":     {[]cluster.TaskEvent{started, exited(143), hostStopped}, 0},
 		"its request is dropped":  {append([]cluster.TaskEvent{exited(143)}, slices.Repeat([]cluster.TaskEvent{started}, cluster.MaxTaskEvents-1)...), 0},
+		"its start is dropped":    {append(slices.Repeat([]cluster.TaskEvent{{Type: cluster.EventSignaling}}, cluster.MaxTaskEvents-2), exited(1), restarting), 1},
 		"restarted by a check":    {[]cluster.TaskEvent{started, byCheck, killing, exited(143), restarting}, 1},
 		"crashed after a restart": {[]cluster.TaskEvent{started, killing, exited(143), restarting, started, exited(1)}, 1},
 		"failed to start":         {[]cluster.TaskEvent{{Type: cluster.EventDriverFailure}, restarting, {Type: cluster.EventSetupFailure}}, 2},
