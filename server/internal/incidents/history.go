@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
@@ -58,6 +59,25 @@ func (h history) dropDeletedNamespaces(sn *state.Snapshot) {
 		index, exists := namespaceIndex(sn, r.Namespace)
 		return !exists || index != r.NamespaceIndex
 	})
+}
+
+// correctFutureTimes replaces the times that a clock which was ahead has recorded. Their incidents would be
+// in every list until then, and take in all later occurrences.
+func (h *history) correctFutureTimes(now time.Time) {
+	correct := func(t time.Time) time.Time {
+		if timeutil.IsFromTheFuture(t, now) {
+			return now
+		}
+		return t
+	}
+	for id, r := range h.records {
+		r.Start, r.Last, r.End = correct(r.Start), correct(r.Last), correct(r.End)
+		if r.Last = later(r.Last, r.Start); !r.isOpen() {
+			r.End = later(r.End, r.Last)
+		}
+		h.records[id] = r
+	}
+	h.completeSince = correct(h.completeSince)
 }
 
 // history is the decoded form of the keys.

@@ -518,3 +518,27 @@ func TestFailureEndsWhenItsAllocationIsNoLongerWanted(t *testing.T) {
 		})
 	}
 }
+
+func TestTimesFromAClockThatWasAheadAreCorrected(t *testing.T) {
+	c := &testCluster{t: t, store: state.New(), now: time.Date(2031, 1, 10, 2, 0, 0, 0, time.UTC)}
+	c.extra = []api.Problem{{ID: "ended", Title: "ended"}, {ID: "lasts", Title: "lasts"}}
+	c.record()
+	c.pass(time.Minute)
+	c.extra = c.extra[1:]
+	c.record()
+	before := c.input()
+	c.now = c.now.AddDate(-1, 0, 0)
+	behind, h := c.input(), readHistory(c.sn())
+	behind.ClusterTime = before.Now
+	for id, r := range observe(h, behind).records {
+		if old, existed := h.records[id]; existed && r.Start != old.Start {
+			t.Errorf("a leader whose clock is behind the cluster's has moved %+v", r)
+		}
+	}
+	c.record()
+	c.pass(time.Hour)
+	list := c.list(api.IncidentFilter{Since: c.now})
+	if len(list.Incidents) != 1 || describe(list.Incidents[0]) != "02:01- problem lasts" || list.CompleteSince.After(c.now) {
+		t.Errorf("got %+v, want only the lasting problem, and no time in the future", list)
+	}
+}

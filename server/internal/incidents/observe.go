@@ -66,6 +66,7 @@ func observe(h history, in Input) history {
 	o.records = make(map[string]record, len(h.records))
 	maps.Copy(o.records, h.records)
 	o.dropDeletedNamespaces(in.Snapshot)
+	o.correctFutureTimes(later(in.Now, fromNanos(in.ClusterTime.UnixNano())))
 	for id, r := range o.records {
 		if o.series[r.Series] = append(o.series[r.Series], id); r.isOpen() {
 			o.open++
