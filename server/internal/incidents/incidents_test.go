@@ -414,6 +414,9 @@ func TestProjectHasTheUpgradesOfItsNodes(t *testing.T) {
 		if want := []string{"shop/web down", "Node b was upgraded from 1.0 to 1.1"}; !slices.Equal(got, want) {
 			t.Errorf("%+v: got %q, want %q", f, got, want)
 		}
+		if got := List(c.sn(), f, c.now, func(i api.Incident) bool { return i.JobID == "" }).Incidents; len(got) > 0 {
+			t.Errorf("%+v: a caller who may not read the job learns its nodes: %+v", f, got)
+		}
 	}
 }
 

@@ -18,22 +18,23 @@ import (
 func List(sn *state.Snapshot, f api.IncidentFilter, now time.Time, mayRead func(api.Incident) bool) api.IncidentList {
 	h := readRecords(sn)
 	h.dropDeletedNamespaces(sn)
-	return h.list(f, h.nodesOf(sn, f), now, mayRead)
+	return h.list(f, h.nodesOf(sn, f, mayRead), now, mayRead)
 }
 
-// nodesOf returns the nodes on which the selected project or job runs, or has had an incident.
-func (h history) nodesOf(sn *state.Snapshot, f api.IncidentFilter) map[cluster.ID]bool {
+// nodesOf returns the nodes on which the selected project or job runs, or has had an incident. Only
+// the jobs that the caller may read count.
+func (h history) nodesOf(sn *state.Snapshot, f api.IncidentFilter, mayRead func(api.Incident) bool) map[cluster.ID]bool {
 	nodes := map[cluster.ID]bool{}
 	if f.Project == "" && f.JobID == "" {
 		return nodes
 	}
 	for a := range sn.Allocs() {
-		if isAbout(f, jobIncident(a.Job)) {
+		if i := jobIncident(a.Job); isAbout(f, i) && mayRead(i) {
 			nodes[a.NodeID] = true
 		}
 	}
 	for _, r := range h.records {
-		if selects(f, r.Incident) {
+		if selects(f, r.Incident) && mayRead(r.Incident) {
 			nodes[r.NodeID] = true
 		}
 	}
