@@ -77,7 +77,7 @@ type IncidentFilter struct {
 	Since, Until time.Time // the incident overlaps this range
 	Namespace    string
 	Project      string
-	JobID        string
+	JobID        string // a launch or a dispatched job in Namespace stands for its parent
 	NodeID       cluster.ID
 }
 

@@ -152,6 +152,11 @@ func TestFailingCronJobIsOneIncidentUntilALaunchSucceeds(t *testing.T) {
 	if got := c.expect("04:00- exit shop/report failed: exited with code 1 x2")[0]; got.JobID != job.ID {
 		t.Errorf("got job %q, want the parent", got.JobID)
 	}
+	for child := range c.sn().Launched(job.Namespace, job.ID) {
+		if got := c.list(api.IncidentFilter{Namespace: job.Namespace, JobID: child.ID}).Incidents; len(got) != 1 {
+			t.Errorf("launch %s: got %+v, want the incident of its parent", child.ID, got)
+		}
+	}
 	launch(exited(0))
 	c.expect("04:00-06:00 exit shop/report failed: exited with code 1 x2")
 }

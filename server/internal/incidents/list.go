@@ -16,6 +16,9 @@ import (
 // List returns the incidents that the filter selects and for which mayRead is true. Hidden counts the
 // other selected ones.
 func List(sn *state.Snapshot, f api.IncidentFilter, now time.Time, mayRead func(api.Incident) bool) api.IncidentList {
+	if job := sn.Job(f.Namespace, f.JobID); job != nil && job.ParentID != "" {
+		f.JobID = job.ParentID
+	}
 	h := readRecords(sn)
 	h.dropDeletedNamespaces(sn)
 	return h.list(f, h.nodesOf(sn, f, mayRead), now, mayRead)
