@@ -122,28 +122,30 @@ func (pr *pageRequest) logSearch(ctx context.Context, s logSelection) (search ap
 	if !s.Until.IsZero() {
 		search.Until = s.Until.UnixNano()
 	}
-	q, jobID, chosen := api.Query{Stale: true, Namespace: s.Namespace}, s.Job, s.Task
+	q, jobIDs, chosen := api.Query{Stale: true, Namespace: s.Namespace}, slices.Clone(search.Jobs), s.Task
 	names := map[string]string{} // by value
 	if s.Project != "" {
 		chosen = s.Job
 		if project, _, err := pr.Project(ctx, s.Project, q); err == nil {
 			for _, service := range project.Services {
-				names[service.JobID], jobID = service.Name, service.JobID
+				names[service.JobID], jobIDs = service.Name, append(jobIDs, service.JobID)
 			}
 		}
 	}
-	if jobID != "" {
-		job, _, err := pr.Job(ctx, jobID, q)
-		switch {
-		case err != nil:
-		case s.Project == "":
+	for _, id := range jobIDs {
+		job, _, err := pr.Job(ctx, id, q)
+		if err != nil { // it was purged or is not deployed yet, or the user may not read it
+			continue
+		}
+		if s.Project == "" {
 			for _, group := range job.TaskGroups {
 				for _, task := range group.Tasks {
 					names[task.Name] = task.Name
 				}
 			}
-		case syncjob.ProjectOf(job) == s.Project: // the jobs of Kubernetes manifests have a prefix there
+		} else if syncjob.ProjectOf(job) == s.Project { // the jobs of Kubernetes manifests have a prefix there
 			search.Project = job.Meta[cluster.MetaComposeProject]
+			break
 		}
 	}
 	if chosen != "" && names[chosen] == "" {
