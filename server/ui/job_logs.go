@@ -395,7 +395,7 @@ func downloadLogs(v *pageRequest) error {
 				notes = append(notes, "This file is incomplete: "+err.Error())
 			}
 			for _, note := range notes {
-				fmt.Fprintf(out, "[%s]\n", note)
+				fmt.Fprintf(out, "[%s]\n", plainText(note))
 			}
 			return nil
 		}
@@ -403,8 +403,7 @@ func downloadLogs(v *pageRequest) error {
 		if line.Time != 0 {
 			at = time.Unix(0, line.Time).UTC().Format("2006-01-02T15:04:05.000Z")
 		}
-		plain, _ := parseColors(line.Text)
-		if _, err := fmt.Fprintf(out, "%s %s | %s\n", at, s.label(line.Source), plain); err != nil {
+		if _, err := fmt.Fprintf(out, "%s %s | %s\n", at, plainText(s.label(line.Source)), plainText(line.Text)); err != nil {
 			return nil // the browser has disconnected
 		}
 	}

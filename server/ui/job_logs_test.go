@@ -109,6 +109,15 @@ func TestLogPageShowsTheSelectionAndWhatIsMissing(t *testing.T) {
 	}
 }
 
+func TestNamesInADownloadAreText(t *testing.T) {
+	w, source := newTestUI(t), *webLog
+	source.AllocName = "shop-web.a\x1b[2J\nb[0]"
+	w.serveLogs([]api.LogLine{{Source: &source, Text: "hello"}}, api.LogGap{Message: "node a\x1b[2J\nb is down"})
+	if got, want := w.get("/ui/logs/download?job=shop-web").Body.String(), "- a b[0] | hello\n[Node a b is down.]\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestLogPageExplainsFailures(t *testing.T) {
 	w := newTestUI(t)
 	w.serveLogs(nil)

@@ -149,6 +149,12 @@ func parseColors(line string) (plain string, runs []styledRun) {
 	return text.String(), runs
 }
 
+// plainText returns a text as one line, without escape sequences and control characters.
+func plainText(text string) string {
+	plain, _ := parseColors(text)
+	return plain
+}
+
 // maxMarks limits the highlighted matches in a line, as a pattern such as "." matches every character.
 const maxMarks = 20
 
