@@ -118,6 +118,16 @@ func TestNamesInADownloadAreText(t *testing.T) {
 	}
 }
 
+func TestLogPageNamesItsAllocationAndCutsLongLines(t *testing.T) {
+	w := newTestUI(t)
+	w.serveLogs([]api.LogLine{{Source: webLog, Time: 1, Text: strings.Repeat("x", maxShownLineBytes) + "surplus"}})
+	page := api.LogPage{Job: "shop-web", Alloc: webLog.AllocID}.Path() + "&type=stdout"
+	w.wantPage(page, "Only allocation "+webLog.AllocID.Short(), "the download has the whole line", "!surplus")
+	checkContains(t, "the search", w.sent["GET "+api.LogsSearch.Path], webLog.AllocID.String(), "type=stdout")
+	checkContains(t, "the download", w.get(strings.Replace(page, "?", "/download?", 1)).Body.String(), "xsurplus")
+	w.wantPage("/ui/logs?job=shop-web", "!Only allocation")
+}
+
 func TestLogPageExplainsFailures(t *testing.T) {
 	w := newTestUI(t)
 	w.serveLogs(nil)
