@@ -75,6 +75,15 @@ func TestPagesChartTheRangeWithItsIncidents(t *testing.T) {
 	})
 }
 
+func TestHistoryIsLimitedAndLinksToLogsOnlyWithPermission(t *testing.T) {
+	w := newTestUI(t)
+	w.populate()
+	w.responses["GET "+api.AccessMay.URL(string(api.ReadLogs))] = api.AuthzResult{Refusal: "no"}
+	w.responses["GET "+api.IncidentsList.Path] = api.IncidentList{CompleteSince: lastNight,
+		Incidents: slices.Repeat([]api.Incident{{Start: lastNight, JobID: "x"}}, maxIncidents+2)}
+	w.wantPage("/ui/jobs/x@default/curves", "<figcaption>Memory", "and 2 earlier", "!"+logsURL)
+}
+
 func TestLiveUpdateDoesNotQueryTheNodes(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()
