@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/problems"
 	"github.com/cluster/cluster/server/state"
@@ -61,6 +63,10 @@ func TestCrashLoopIsOneIncidentAcrossReschedules(t *testing.T) {
 
 	c.pass(time.Hour)
 	c.report(b, exited(0), restarting, started)
+	c.expect("02:00-03:20 exit shop/web down: exited with code 43 x22", "04:20-04:20 exit shop/web down: exited with code 0")
+	for range cluster.MaxTaskEvents { // these displace the start that ended the first incident
+		c.report(b, cluster.TaskEvent{Type: cluster.EventSignaling})
+	}
 	c.expect("02:00-03:20 exit shop/web down: exited with code 43 x22", "04:20-04:20 exit shop/web down: exited with code 0")
 }
 
@@ -115,6 +121,8 @@ func TestFailedDeploymentHasItsUserAndExplainsItsExits(t *testing.T) {
 	d := cluster.Deployment{ID: c.newID(), Namespace: job.Namespace, JobID: job.ID, JobSpecModifyIndex: job.JobModifyIndex, JobCreateIndex: job.CreateIndex,
 		Status: cluster.DeploymentRunning, TaskGroups: map[string]cluster.DeploymentGroup{"app": {DesiredTotal: 1}}}
 	a := c.commit(job, cluster.Plan{Deployments: []cluster.Deployment{d}, Places: []cluster.Placement{{NodeID: nodeA, DeploymentID: d.ID}}})[0]
+	other, _ := acl.AuditCommand(cluster.AuditEntry{Number: c.sn().Index(), Time: c.at(), Who: "user bob", Action: "evaluate job", Namespace: job.Namespace, Object: job.ID})
+	c.apply(other)
 	c.expect("02:00- deployment shop/web version 0 is being deployed by user ada")
 	c.report(a, started, exited(2), notRestarting)
 	c.pass(time.Minute)
@@ -159,6 +167,9 @@ func TestFailingCronJobIsOneIncidentUntilALaunchSucceeds(t *testing.T) {
 	}
 	launch(exited(0))
 	c.expect("04:00-06:00 exit shop/report failed: exited with code 1 x2")
+	launch(exited(2), notRestarting)
+	c.apply(&state.DeregisterJob{At: c.at(), Namespace: job.Namespace, ID: job.ID})
+	c.expect("04:00-06:00 exit shop/report failed: exited with code 1 x2", "07:00-07:00 exit shop/report failed: exited with code 2")
 }
 
 func TestLostNodeExplainsItsFailoversAndOutages(t *testing.T) {
@@ -548,5 +559,38 @@ func TestTimesFromAClockThatWasAheadAreCorrected(t *testing.T) {
 	list := c.list(api.IncidentFilter{Since: c.now})
 	if len(list.Incidents) != 1 || describe(list.Incidents[0]) != "02:01- problem lasts" || list.CompleteSince.After(c.now) {
 		t.Errorf("got %+v, want only the lasting problem, and no time in the future", list)
+	}
+}
+
+func TestFailuresWithoutAnOutageEndAtOnce(t *testing.T) {
+	c := newTestCluster(t)
+	c.apply(&state.UpsertNamespace{At: c.at(), Namespace: &cluster.Namespace{Name: "prod"}})
+	oneOff, batch := newJob("run", cluster.JobTypeBatch, 1), newJob("import", cluster.JobTypeBatch, 1)
+	oneOff.Meta[cluster.MetaComposeOneOff], batch.Namespace = "web", "prod"
+	for _, job := range []*cluster.Job{oneOff, batch} {
+		c.report(c.start(c.submit(job), cluster.Placement{NodeID: nodeA}), exited(1), notRestarting)
+	}
+	web := c.start(c.submit(newJob("web", cluster.JobTypeService, 1)), cluster.Placement{NodeID: nodeA})
+	c.report(web, cluster.TaskEvent{Type: cluster.EventHookMessage, Details: &cluster.EventDetails{OOMKilled: true}})
+	all := c.expect("02:00-02:00 exit shop/import (namespace prod) failed: exited with code 1",
+		"02:00-02:00 oom-kill shop/web ran out of memory: a process was killed at its memory limit of 512 MiB")
+	if !strings.HasPrefix(all[0].LogsCommand, "cluster job logs -namespace=prod ") {
+		t.Errorf("%s lacks the namespace", all[0].LogsCommand)
+	}
+}
+
+func TestOldFailureStartsNoIncident(t *testing.T) {
+	c := newTestCluster(t)
+	c.report(c.start(c.submit(newJob("web", cluster.JobTypeService, 1)), cluster.Placement{NodeID: nodeA}), exited(1), restarting, started)
+	c.pass(lookback + time.Minute)
+	c.expect()
+}
+
+func TestNewLeaderContinuesAnOpenProblemAtOnce(t *testing.T) {
+	c := newTestCluster(t)
+	c.extra = []api.Problem{{ID: "open"}}
+	c.record()
+	if got, _ := readHistory(c.sn()).settledProblems([]api.Problem{{ID: "new"}, {ID: "open"}}, nil, c.now); len(got) != 1 || got[0].ID != "open" {
+		t.Errorf("got %+v, want only the problem that has an open incident", got)
 	}
 }
