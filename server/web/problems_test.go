@@ -101,7 +101,8 @@ func TestFailedTestMarksTheChannelAsFailing(t *testing.T) {
 
 func TestIncidentsAreFilteredByACL(t *testing.T) {
 	w := newTestAPI(t)
-	for _, i := range []api.Incident{{ID: "1", Namespace: "default", JobID: "web", NodeID: nodeID}, {ID: "2", Namespace: "default", JobID: "shop"}, {ID: "3", NodeID: nodeID}} {
+	for _, i := range []api.Incident{{ID: "1", Namespace: "default", JobID: "web", NodeID: nodeID}, {ID: "2", Namespace: "default", JobID: "shop"}, {ID: "3", NodeID: nodeID},
+		{ID: "4", Namespace: "default", Project: "shop"}, {ID: "5", Namespace: "default", VolumeID: cluster.ID{1}, NodeID: nodeID}} {
 		text, _ := json.Marshal(i)
 		w.apply(&state.SetMeta{Key: metakey.IncidentPrefix + "list/" + i.ID, Value: text})
 	}
@@ -113,7 +114,7 @@ func TestIncidentsAreFilteredByACL(t *testing.T) {
 	for token, want := range map[string]struct {
 		id     string
 		hidden int
-	}{"web": {"1", 0}, "monitor": {"3", 2}} {
+	}{"web": {"1", 0}, "monitor": {"3", 4}} {
 		var list api.IncidentList
 		got := w.doAs(HostIdentity{Standing: Remote}, token, "GET", api.IncidentsList.Path+"?namespace=*", "")
 		if err := json.Unmarshal(got.Body.Bytes(), &list); err != nil || list.Hidden != want.hidden || len(list.Incidents) != 1 || list.Incidents[0].ID != want.id {
