@@ -9,18 +9,22 @@ import (
 
 const escape = 0x1b
 
-// AppendVisible appends the text without its CSI escape sequences, such as colors, and without the carriage
-// returns at the ends of its lines. It keeps every newline.
+// AppendVisible appends the text without its CSI escape sequences, such as colors, the character set
+// selection that `tput sgr0` prints, and the carriage returns at the ends of its lines. It keeps every newline.
 func AppendVisible(visible, text []byte) []byte {
 	for line := range bytes.Lines(text) {
 		start := len(visible)
 		line, hasNewline := bytes.CutSuffix(line, []byte{'\n'})
 		for {
-			before, sequence, found := bytes.Cut(line, []byte{escape, '['})
+			before, sequence, found := bytes.Cut(line, []byte{escape})
 			if visible = append(visible, before...); !found {
 				break
 			}
-			end := 0
+			if len(sequence) == 0 || sequence[0] != '[' && sequence[0] != '(' {
+				visible, line = append(visible, escape), sequence
+				continue
+			}
+			end := 1
 			for end < len(sequence) && ' ' <= sequence[end] && sequence[end] < '@' { // its parameters
 				end++
 			}

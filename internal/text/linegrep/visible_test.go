@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-const coloredLog = "\x1b[1;31mERROR\x1b[0m: red\nplain\n\x1b[32mdone\x1b[m\r\n\x1b[\nERROR: last\n\x1b[0m"
+const coloredLog = "\x1b[1;31mERROR\x1b[0m: red\n\x1b[1mtput\x1b(B\x1b[m end\x1b\nplain\n\x1b[32mdone\x1b[m\r\n\x1b[\nERROR: last\n\x1b[0m"
 
 func visibleMatches(m *Matcher, text string) (lines []string) {
 	for start, end := range m.VisibleLines([]byte(text)) {
@@ -18,9 +18,10 @@ func visibleMatches(m *Matcher, text string) (lines []string) {
 
 func TestColorsAndCarriageReturnsDoNotHideMatches(t *testing.T) {
 	for expression, want := range map[string][]string{
-		"^ERROR: ": {"\x1b[1;31mERROR\x1b[0m: red", "ERROR: last"},
-		"done$":    {"\x1b[32mdone\x1b[m\r"},
-		"31":       nil,
+		"^ERROR: ":  {"\x1b[1;31mERROR\x1b[0m: red", "ERROR: last"},
+		"done$":     {"\x1b[32mdone\x1b[m\r"},
+		"^tput end": {"\x1b[1mtput\x1b(B\x1b[m end\x1b"},
+		"31":        nil,
 	} {
 		m, _ := Compile(expression)
 		if got := visibleMatches(m, coloredLog); !slices.Equal(got, want) {
