@@ -53,6 +53,15 @@ func (h *apiHandler) readMetricsHistory(r *request) (any, error) {
 	}
 	addCurrentJobs(r, sn, &selection)
 	history := h.queryMetrics(r.Context(), slices.Collect(sn.Nodes()), selection)
+	current := len(selection.Jobs)
+	for _, s := range history.Series {
+		if s.Kind == api.MetricsOfJob && !slices.Contains(selection.Jobs, s.Job) && sn.Job(r.namespace, s.Job) == nil {
+			selection.Jobs = append(selection.Jobs, s.Job)
+		}
+	}
+	if len(selection.Jobs) > current { // for the routes of the jobs that the project had
+		history = h.queryMetrics(r.Context(), slices.Collect(sn.Nodes()), selection)
+	}
 	history.Series = slices.DeleteFunc(history.Series, func(s api.MetricSeries) bool {
 		return s.Kind != api.MetricsOfVolume && !r.canList(acl.Resource{Namespace: s.Namespace, Job: s.Job})
 	})

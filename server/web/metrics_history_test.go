@@ -11,7 +11,7 @@ import (
 )
 
 // serveSelectedMetrics is a node with one series for each job and volume that a server selects, and
-// one for a job that the selected project once had.
+// one for a job that the selected project once had. That job has a route.
 func serveSelectedMetrics(w http.ResponseWriter, r *http.Request) {
 	var selection api.MetricsSelection
 	json.NewDecoder(r.Body).Decode(&selection)
@@ -22,6 +22,9 @@ func serveSelectedMetrics(w http.ResponseWriter, r *http.Request) {
 	}
 	for _, job := range selection.Jobs {
 		add(api.MetricSource{Kind: api.MetricsOfJob, Job: job})
+		if job == "removed" {
+			add(api.MetricSource{Kind: api.MetricsOfRoute, Job: job, Name: "-route"})
+		}
 	}
 	for _, name := range selection.Volumes {
 		add(api.MetricSource{Kind: api.MetricsOfVolume, Name: name})
@@ -54,9 +57,9 @@ func TestMetricsHistoryShowsOnlyWhatTheCallerMayRead(t *testing.T) {
 	const path = "GET /v1/metrics/history"
 	nodePath := "GET " + api.NodeMetricsHistoryRead.URL(nodeID.String())
 	for _, c := range []struct{ token, request, want string }{
-		{"all", path + "?project=shop", "db removed web db-data web-data"},
+		{"all", path + "?project=shop", "db removed web removed-route db-data web-data"},
 		{"all", path + "?job=web", "web web-data"},
-		{"jobs", path + "?project=shop", "db removed web"},
+		{"jobs", path + "?project=shop", "db removed web removed-route"},
 		{"web", path + "?project=shop", "web"},
 		{"nodes", nodePath, "host"},
 	} {
