@@ -57,6 +57,7 @@ func describeLogs(rec *allocRecord) *logstore.Alloc {
 		Source: logsearch.Source{Job: job.ID, Group: a.TaskGroup, AllocID: a.ID, AllocName: a.Name(), Replica: fmt.Sprintf("%s[%d]", a.TaskGroup, a.Index)}}
 	if !job.IsBackupTest() { // its output is not the service's
 		described.Source.ParentJob, described.Source.Project = job.ParentID, job.Meta[cluster.MetaComposeProject]
+		described.Source.KubeObject = job.Meta[cluster.MetaKubeObject]
 	}
 	if job.IsSystem() {
 		described.Source.Replica += a.NodeID.String()

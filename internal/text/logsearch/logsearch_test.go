@@ -13,7 +13,7 @@ import (
 )
 
 func TestQuerySurvivesURLParameters(t *testing.T) {
-	want := Query{Jobs: []string{"a", "b/c"}, Project: "p", Group: "g", Task: "t", Alloc: cluster.ID{1}, Stream: "stderr",
+	want := Query{Jobs: []string{"a", "b/c"}, Project: "p", Group: "g", Task: "t", Alloc: cluster.ID{1}, AllocPrefix: "01", Stream: "stderr",
 		Since: 1, Until: 2, Grep: `a&b\d{0,1000}`, Tail: 3, TailEach: true, Positions: true}
 	if got, err := ParseQuery(want.Values()); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)

@@ -8,6 +8,7 @@ import (
 	"regexp/syntax"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -22,6 +23,7 @@ type Query struct {
 	Project     string
 	Group, Task string
 	Alloc       cluster.ID
+	AllocPrefix string // of the ID, which is all that the name of a pod has
 	Stream      string // "stdout" or "stderr"
 	// Since is inclusive and Until exclusive; 0 leaves that end open. Lines without a time match
 	// if their allocation ran in the range.
@@ -67,7 +69,7 @@ func (q Query) Values() url.Values {
 }
 
 func (q *Query) textParams() map[string]*string {
-	return map[string]*string{"project": &q.Project, "group": &q.Group, "task": &q.Task, "type": &q.Stream, "grep": &q.Grep}
+	return map[string]*string{"project": &q.Project, "alloc_prefix": &q.AllocPrefix, "group": &q.Group, "task": &q.Task, "type": &q.Stream, "grep": &q.Grep}
 }
 
 func (q *Query) boolParams() map[string]*bool {
@@ -139,5 +141,5 @@ func (q Query) Selects(s *Source) bool {
 	is := func(wanted, value string) bool { return wanted == "" || wanted == value }
 	return (len(q.Jobs) == 0 || slices.Contains(q.Jobs, s.Job) || slices.Contains(q.Jobs, s.Service())) &&
 		is(q.Project, s.Project) && is(q.Group, s.Group) && is(q.Task, s.Task) && is(q.Stream, s.Stream) &&
-		(q.Alloc.IsZero() || q.Alloc == s.AllocID)
+		(q.Alloc.IsZero() || q.Alloc == s.AllocID) && (q.AllocPrefix == "" || strings.HasPrefix(s.AllocID.String(), q.AllocPrefix))
 }

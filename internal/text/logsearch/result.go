@@ -14,12 +14,15 @@ type Source struct {
 	Job       string
 	ParentJob string `json:",omitempty"` // of a launch
 	Project   string `json:",omitempty"`
-	Group     string
-	AllocID   cluster.ID
-	AllocName string
+	// KubeObject is the workload of a job that runs Kubernetes manifests, such as "deployment/web".
+	KubeObject string `json:",omitempty"`
+	Group      string
+	AllocID    cluster.ID
+	AllocName  string
 	// Replica is the same for the allocations that replace each other, also across launches.
 	Replica   string
 	Task      string
+	TaskIndex int    // its position in the group
 	TaskCount int    // of the allocation
 	Stream    string // "stdout" or "stderr"
 	NodeID    cluster.ID

@@ -12,6 +12,7 @@ package logstore
 
 import (
 	"math"
+	"slices"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/logindex"
@@ -84,6 +85,6 @@ func (a *Alloc) serviceKey() serviceKey {
 // SourceOf returns the description of one of the allocation's logs.
 func (a *Alloc) SourceOf(task, stream string) *logsearch.Source {
 	source := a.Source
-	source.Task, source.Stream, source.TaskCount = task, stream, len(a.Tasks)
+	source.Task, source.Stream, source.TaskIndex, source.TaskCount = task, stream, slices.Index(a.Tasks, task), len(a.Tasks)
 	return &source
 }

@@ -190,6 +190,7 @@ func TestSearchMergesArchivedAndLiveLogs(t *testing.T) {
 		{q{Project: "shop", Stream: "stderr"}, "err2"},
 		{q{Project: "shop", Task: "other"}, ""},
 		{q{Project: "shop", Alloc: first.ID()}, "out1 err2 out4"},
+		{q{Project: "shop", AllocPrefix: first.ID().Short(), Tail: 1}, "out4"},
 		{q{Project: "shop", Tail: 3, Until: 7}, "cron6 live5 out4"},
 		{q{Project: "shop", Tail: 1, TailEach: true}, "live7 cron6 err2"},
 	} {

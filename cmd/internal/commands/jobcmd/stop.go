@@ -26,7 +26,7 @@ func jobStop(app *cli.App, name string) *cli.Command {
 		Example: "cluster job stop web\ncluster job stop web worker\ncluster job stop -yes we\ncluster job stop -purge web",
 		Flags: []cli.Flag{cli.DetachFlag(), cli.VerboseFlag(),
 			&cli.BoolFlag{Name: "purge", Usage: "delete the job and its history, but not its logs; requires the full ID or -yes"},
-			&cli.BoolFlag{Name: "purge-logs", Usage: "like -purge, and also delete the job's logs on all nodes, even if the job no longer exists"},
+			&cli.BoolFlag{Name: "purge-logs", Usage: "like -purge, and also delete the job's logs on all nodes, even if the job no longer exists; requires the full ID"},
 			&cli.BoolFlag{Name: "yes", Usage: "do not prompt, and accept an ID prefix for stopping or purging"},
 			&cli.StringFlag{Name: "eval-priority", Usage: "evaluation priority `N`, from 1 to 100 (default: the job's priority)"},
 			cli.NoShutdownDelayFlag(),

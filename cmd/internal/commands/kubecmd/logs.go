@@ -4,10 +4,12 @@ package kubecmd
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/internal/rollout"
@@ -43,11 +45,13 @@ func printLogs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	jobs, workloads := tasklog.JobSet{NoLogs: found.noPods}, found.workloads
+	jobs, workloads, follow := tasklog.JobSet{NoLogs: found.noPods}, found.workloads, c.Bool("follow")
 	if times.Searches() {
-		workloads = append(workloads, found.podless...)
+		if workloads = append(workloads, found.podless...); len(workloads) == 0 {
+			workloads, follow = s.deletedWorkloads(found.namespace, found.target), false
+		}
 	} else if found.noPods != nil {
-		return fmt.Errorf("%w; `--since 24h` searches the logs of deleted pods", found.noPods)
+		return fmt.Errorf("%w; `--since 24h` searches the logs of a deleted pod, or of a deleted workload as KIND/NAME", found.noPods)
 	}
 	for _, w := range workloads {
 		streamers, err := s.logStreamers(w, found.target, len(workloads) > 1)
@@ -56,13 +60,10 @@ func printLogs(c *cli.Context) error {
 		}
 		jobs.Jobs = append(jobs.Jobs, streamers...)
 	}
-	if len(workloads) == 0 && found.target.Name != "" && found.target.Kind.IsWorkload() {
-		jobs.Jobs = s.deletedWorkloadLogs(found.namespace, found.target)
-	}
 	if times != nil {
-		return tasklog.PrintTimedJobs(c, *times, jobs, c.Bool("follow") && len(workloads) > 0)
+		return tasklog.PrintTimedJobs(c, *times, jobs, follow)
 	}
-	if c.Bool("follow") {
+	if follow {
 		return tasklog.Follow(c.Ctx(), jobs.Jobs...)
 	}
 	for _, l := range jobs.Jobs {
@@ -71,11 +72,6 @@ func printLogs(c *cli.Context) error {
 		}
 	}
 	return nil
-}
-
-func (s *session) logStreamer(job cluster.JobKey, task string) *tasklog.JobStreamer {
-	return &tasklog.JobStreamer{Client: s.deployer.Client, Key: job, Task: task, Tail: s.Int("tail"), Out: s.Out, Notes: s.App.Stderr,
-		Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stdout}}}
 }
 
 // logStreamers returns one for each container of the workload's selected pods. For a CronJob, those are the
@@ -90,15 +86,20 @@ func (s *session) logStreamers(w *kubedeploy.Workload, target kube.Ref, hasOther
 		return nil, err
 	}
 	all := s.Bool("all-containers")
-	prefixed := s.Bool("prefix") || hasOthers || all && len(group.Tasks) > 1 || len(w.Pods) > 1 && w.Kind != kube.CronJob
-	onePod := target.Kind == kube.Pod && target.Name != "" && target != w.Ref
+	onePod := target.Kind == kube.Pod && target.Name != "" && w.Kind != kube.Pod
+	severalPods := len(w.Pods) > 1 && w.Kind != kube.CronJob || len(w.Pods) == 0 && !onePod && w.Kind != kube.Pod
+	prefixed := s.Bool("prefix") || hasOthers || all && len(group.Tasks) > 1 || severalPods
 	podName := func(a api.AllocListStub) string { return kube.PodName(w.Ref, rollout.Number(a)-1, a.ID) }
 	for i := range group.Tasks {
 		task := group.Tasks[i].Name
 		if task != selected && !all {
 			continue
 		}
-		l := s.logStreamer(job, task)
+		l := &tasklog.JobStreamer{Client: s.deployer.Client, Key: job, Task: task, Tail: s.Int("tail"), Out: s.Out, Notes: s.App.Stderr,
+			Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stdout}}}
+		if onePod && w.Kind != kube.StatefulSet { // the name ends with the allocation's short ID
+			l.AllocPrefix = target.Name[strings.LastIndexByte(target.Name, '-')+1:]
+		}
 		if w.Kind == kube.CronJob && !onePod {
 			l.Parent = w.Job.ID
 		}
@@ -114,13 +115,32 @@ func (s *session) logStreamers(w *kubedeploy.Workload, target kube.Ref, hasOther
 	return streamers, nil
 }
 
-// deletedWorkloadLogs returns streamers for the job IDs that a workload may have had, except those that
-// other jobs have now. The order of its containers is unknown, so the default is all of them.
-func (s *session) deletedWorkloadLogs(namespace string, workload kube.Ref) (streamers []*tasklog.JobStreamer) {
-	for _, id := range []string{kube.JobID(workload, 0), kube.JobID(workload, 1)} {
-		if _, _, err := s.deployer.Client.Job(s.Ctx(), id, api.Query{Namespace: namespace}); err != nil {
-			streamers = append(streamers, s.logStreamer(cluster.JobKey{Namespace: namespace, ID: id}, s.String("container")))
-		}
+// deletedWorkloads returns the workload of a target, as far as its logs describe it, or none.
+func (s *session) deletedWorkloads(namespace string, target kube.Ref) []*kubedeploy.Workload {
+	if target.Name == "" || !target.Kind.IsWorkload() {
+		return nil
 	}
-	return streamers
+	ids := []string{kube.JobID(target, 0), kube.JobID(target, 1)}
+	if end := strings.LastIndexByte(target.Name, '-'); target.Kind == kube.Pod && end > 0 {
+		ids = append(ids, target.Name[:end])
+	}
+	var missing []api.LogGap
+	for _, id := range ids { // one by one, because the user may not read all
+		sources, gaps := tasklog.FindSources(s.Context, s.deployer.Client, namespace, api.LogSearch{Jobs: []string{id}})
+		lists.Sort(sources, func(a, b *api.LogSource) int { return a.TaskIndex - b.TaskIndex })
+		w := &kubedeploy.Workload{Job: &cluster.Job{Namespace: namespace, ID: id, TaskGroups: make([]cluster.TaskGroup, 1)}}
+		for _, source := range sources {
+			ref, known := kube.ParseRef(source.KubeObject)
+			group := &w.Job.TaskGroups[0]
+			if known && (ref == target || target.Kind == kube.Pod && kube.MayOwnPod(ref, target.Name)) && group.Task(source.Task) == nil {
+				w.Ref, group.Tasks = ref, append(group.Tasks, cluster.Task{Name: source.Task})
+			}
+		}
+		if w.Name != "" {
+			return []*kubedeploy.Workload{w}
+		}
+		missing = append(missing, gaps...)
+	}
+	tasklog.WarnOfGaps(s.Context, missing)
+	return nil
 }

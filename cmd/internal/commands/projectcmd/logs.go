@@ -34,17 +34,17 @@ func printLogs(s *session) error {
 	if err != nil {
 		return err
 	}
-	var jobs tasklog.JobSet
-	p, err := s.project()
-	if cluster.CodeOf(err) == cluster.CodeNotFound {
-		p, jobs.NoLogs = new(api.Project), err
-	} else if err != nil {
-		return err
-	}
 	tail, names := -1, s.Args().Tail()
 	cli.ApplyFlag(s.Context, "tail", &tail, int(s.Uint("tail")))
+	services, nameInLogs, err := s.findServices(names, times.Searches())
+	if cluster.CodeOf(err) == cluster.CodeNotFound && !times.Searches() {
+		return fmt.Errorf("%w; `-since 24h` searches the logs of removed services", err)
+	}
+	if err != nil {
+		return err
+	}
 	width := 0
-	for _, v := range p.Services {
+	for _, v := range services {
 		width = max(width, len(v.Name)+len("-1"))
 	}
 	streamer := func(name, job string, color int) *tasklog.JobStreamer {
@@ -55,30 +55,22 @@ func printLogs(s *session) error {
 		return &tasklog.JobStreamer{Client: s.client, Key: cluster.JobKey{Namespace: s.namespace, ID: job}, Tail: tail, Prefix: prefix,
 			Out: s.Out, Notes: s.App.Stderr, Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stderr}}}
 	}
-	isSelected := func(name string) bool { return len(names) == 0 || slices.Contains(names, name) }
-	for _, name := range names {
-		if jobs.NoLogs == nil && !slices.ContainsFunc(p.Services, func(v api.ProjectService) bool { return v.Name == name }) {
-			jobs.NoLogs = cluster.Errorf(cluster.CodeNotFound, "project %q has no service %q: see `%s`", s.name, cli.TruncateInput(name), s.command("status"))
-		}
-	}
-	for i, v := range p.Services {
-		if (v.Drift != api.DriftRemoved || times.Searches()) && isSelected(v.Name) {
+	var jobs tasklog.JobSet
+	for i, v := range services {
+		if (v.Drift != api.DriftRemoved || times.Searches()) && (len(names) == 0 || slices.Contains(names, v.Name)) {
 			jobs.Jobs = append(jobs.Jobs, streamer(v.Name, v.JobID, i))
 		}
 	}
-	if len(jobs.Jobs) == 0 && jobs.NoLogs == nil {
-		jobs.NoLogs = fmt.Errorf("project %q has no jobs: see `%s`", s.name, s.command("status"))
+	if len(jobs.Jobs) == 0 {
+		return fmt.Errorf("project %q has no jobs: see `%s`", s.name, s.command("status"))
 	}
-	if jobs.NoLogs != nil && !times.Searches() {
-		return fmt.Errorf("%w; `-since 24h` searches the logs of removed services", jobs.NoLogs)
-	}
-	if times.Searches() && (len(names) == 0 || jobs.NoLogs != nil) {
-		jobs.Project = s.nameInLogs(p)
+	if len(names) == 0 && times.Searches() {
+		jobs.Project = cmp.Or(nameInLogs, s.name)
+		if job, _, err := s.client.Job(s.Ctx(), services[0].JobID, s.query()); err == nil && nameInLogs == "" { // manifests have another name
+			jobs.Project = cmp.Or(job.Meta[project.MetaProject], s.name)
+		}
 		jobs.Former = func(job string) *tasklog.JobStreamer {
-			name := project.ServiceName(s.name, job)
-			l := streamer(name, job, len(p.Services))
-			l.Selects = func(api.AllocListStub) bool { return isSelected(name) }
-			return l
+			return streamer(project.ServiceName(s.name, job), job, len(services))
 		}
 	}
 	if times == nil {
@@ -87,15 +79,36 @@ func printLogs(s *session) error {
 	return tasklog.PrintTimedJobs(s.Context, *times, jobs, s.Bool("follow"))
 }
 
-// nameInLogs returns the project's name in the metadata of its jobs, which differs for manifests.
-func (s *session) nameInLogs(p *api.Project) string {
-	if len(p.Services) > 0 {
-		if job, _, err := s.client.Job(s.Ctx(), p.Services[0].JobID, s.query()); err == nil {
-			return cmp.Or(job.Meta[project.MetaProject], s.name)
+// findServices returns the project's services, which include the named ones. If the project lacks
+// those, a search adds the services that have logs, and sets the project's name in the logs.
+func (s *session) findServices(names []string, searches bool) (services []api.ProjectService, nameInLogs string, err error) {
+	p, err := s.project()
+	if code := cluster.CodeOf(err); err == nil {
+		services = p.Services
+	} else if code != cluster.CodeNotFound && code != cluster.CodeForbidden { // logs need only read-logs
+		return nil, "", err
+	}
+	isUnknown := func(name string) bool {
+		return !slices.ContainsFunc(services, func(v api.ProjectService) bool { return v.Name == name })
+	}
+	var missing []api.LogGap
+	for _, name := range []string{s.name, kube.EngineName(s.name)} {
+		if !searches || len(services) > 0 && !slices.ContainsFunc(names, isUnknown) {
+			break
+		}
+		sources, gaps := tasklog.FindSources(s.Context, s.client, s.namespace, api.LogSearch{Project: name})
+		missing = append(missing, gaps...)
+		for _, source := range sources {
+			if service := project.ServiceName(s.name, source.Service()); isUnknown(service) {
+				services, nameInLogs, err = append(services, api.ProjectService{Name: service, JobID: source.Service()}), name, nil
+			}
 		}
 	}
-	if name := kube.EngineName(s.name); tasklog.ProjectHasLogs(s.Context, s.client, s.namespace, name) {
-		return name
+	if i := slices.IndexFunc(names, isUnknown); i >= 0 && err == nil {
+		err = cluster.Errorf(cluster.CodeNotFound, "project %q has no service %q: see `%s`", s.name, cli.TruncateInput(names[i]), s.command("status"))
 	}
-	return s.name
+	if err != nil {
+		tasklog.WarnOfGaps(s.Context, missing)
+	}
+	return services, nameInLogs, err
 }

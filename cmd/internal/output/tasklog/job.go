@@ -39,6 +39,7 @@ type JobStreamer struct {
 	Parent      string     // of the launch Key, if a search includes the other launches; otherwise ""
 	Group, Task string     // "" means all
 	Alloc       cluster.ID // zero means all
+	AllocPrefix string     // makes Tail count only these allocations in a search; Selects must match it
 	Tail        int        // initial lines per log; negative means all
 	Streams     []Stream
 	Out         *cli.Output
@@ -146,7 +147,8 @@ type JobSet struct {
 	// common settings for "".
 	Project string
 	Former  func(job string) *JobStreamer
-	// NoLogs, if not nil, is the result if nothing is found. It says that the selection does not exist now.
+	// NoLogs, if not nil, is the result if the selection has no logs at any time. It says that
+	// the selection does not exist now.
 	NoLogs error
 
 	// These are for the jobs that are added.
@@ -325,7 +327,7 @@ func (s *JobStreamer) read(ctx context.Context, stub api.AllocListStub, number i
 		}
 	}
 	all.Wait()
-	return errors.Join(errs...)
+	return errors.Join(slices.CompactFunc(errs, func(a, b error) bool { return a != nil && b != nil && a.Error() == b.Error() })...)
 }
 
 // maxLineLength is how much of an unterminated line is buffered before it is written as a line.

@@ -7,6 +7,7 @@ package tasklog
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"sort"
@@ -157,7 +158,7 @@ func (s *backlogSearch) finish() error {
 	if s == nil {
 		return nil
 	}
-	warnOfGaps(s.c, s.results.Gaps())
+	WarnOfGaps(s.c, s.results.Gaps())
 	if errors.Is(s.err, io.EOF) {
 		return nil
 	}
@@ -167,12 +168,13 @@ func (s *backlogSearch) finish() error {
 // maxExpiredWarnings limits the warnings about deleted logs, of which each job has one per node.
 const maxExpiredWarnings = 5
 
-func warnOfGaps(c *cli.Context, gaps []api.LogGap) {
+// WarnOfGaps names what a search cannot show.
+func WarnOfGaps(c *cli.Context, gaps []api.LogGap) {
 	sort.Slice(gaps, func(i, k int) bool {
 		return cmp.Or(cmp.Compare(gaps[k].Until, gaps[i].Until), strings.Compare(gaps[i].Message, gaps[k].Message)) < 0
 	})
 	expired := 0
-	for _, gap := range gaps {
+	for _, gap := range slices.Compact(gaps) {
 		switch gap.Kind {
 		case logsearch.GapOlderNode:
 			gap.Message = "node " + gap.NodeName + " runs an older version, so the logs of its garbage-collected allocations are left out"
@@ -198,7 +200,7 @@ func (s JobSet) search(c *cli.Context, r Range, follow bool) (*backlogSearch, er
 		return nil, nil
 	}
 	first := all[0]
-	q := api.LogSearch{Project: s.Project, Group: first.Group, Task: first.Task, Alloc: first.Alloc}
+	q := api.LogSearch{Project: s.Project, Group: first.Group, Task: first.Task, Alloc: first.Alloc, AllocPrefix: first.AllocPrefix}
 	if len(first.Streams) == 1 {
 		q.Stream = first.Streams[0].Name
 	}
@@ -208,6 +210,9 @@ func (s JobSet) search(c *cli.Context, r Range, follow bool) (*backlogSearch, er
 		}
 		if l.Task != first.Task {
 			q.Task = ""
+		}
+		if l.AllocPrefix != first.AllocPrefix {
+			q.AllocPrefix = ""
 		}
 	}
 	found, err := startSearch(c, first.Client, first.Key.Namespace, q, r, first.Tail, follow)
@@ -236,22 +241,38 @@ func (s JobSet) outputOf(source *api.LogSource) lineOutput {
 	return lineOutput{}
 }
 
-// ProjectHasLogs reports whether a search for JobSet.Project finds a line.
-func ProjectHasLogs(c *cli.Context, client *api.Client, namespace, project string) bool {
-	results, err := client.SearchLogs(c.Ctx(), api.LogSearch{Project: project, Tail: 1}, api.Query{Namespace: namespace})
+// hasLogs reports whether the set has logs at any time, or may have.
+func (s JobSet) hasLogs(c *cli.Context) bool {
+	all, _ := s.search(c, Range{until: noUntil, searches: true}, false)
+	defer all.close()
+	return !all.isEmpty()
+}
+
+// FindSources returns the newest log with a line for each stream of each replica's tasks, newest first. It
+// describes jobs that no longer exist. A caller that misses a log warns of the gaps.
+func FindSources(c *cli.Context, client *api.Client, namespace string, q api.LogSearch) (found []*api.LogSource, gaps []api.LogGap) {
+	q.Tail, q.TailEach = 1, true
+	results, err := client.SearchLogs(c.Ctx(), q, api.Query{Namespace: namespace})
 	if err != nil {
-		return false
+		return nil, nil
 	}
 	defer results.Close()
-	_, err = results.Next()
-	return err == nil
+	for line, err := results.Next(); err == nil; line, err = results.Next() {
+		found = append(found, line.Source)
+	}
+	slices.Reverse(found)
+	return found, results.Gaps()
 }
 
 // FindJob is resolve.Job, but with a search it also finds a job that exists only in logs, and it needs
 // only the capability read-logs. r may be nil.
 func FindJob(c *cli.Context, client *api.Client, input string, r *Range) (cluster.JobKey, error) {
 	if !r.Searches() {
-		return resolve.Job(c, client, input)
+		key, err := resolve.Job(c, client, input)
+		if cluster.CodeOf(err) == cluster.CodeNotFound {
+			err = fmt.Errorf("%w; `-since 24h` searches the logs of a removed job, by its full ID", err)
+		}
+		return key, err
 	}
 	key := cluster.JobKey{Namespace: c.Namespace(cluster.DefaultNamespace), ID: input}
 	q := api.Query{Namespace: key.Namespace}
@@ -270,7 +291,7 @@ func FindJob(c *cli.Context, client *api.Client, input string, r *Range) (cluste
 	}
 	key, err = resolve.Job(c, client, input)
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
-		warnOfGaps(c, results.Gaps())
+		WarnOfGaps(c, results.Gaps())
 	}
 	return key, err
 }

@@ -330,7 +330,7 @@ func PrintTimedJobs(c *cli.Context, r Range, jobs JobSet, follow bool) error {
 	switch {
 	case len(logs) == 0 && search == nil && !follow:
 		return none
-	case jobs.NoLogs != nil && search.isEmpty() && len(logs) == 0:
+	case jobs.NoLogs != nil && search.isEmpty() && len(logs) == 0 && !jobs.hasLogs(c):
 		return jobs.NoLogs
 	}
 	return printTimed(c, r, search, logs, jobs, follow)
