@@ -13,8 +13,9 @@ import (
 
 // Matcher is a compiled expression. It is not safe for concurrent use.
 type Matcher struct {
-	literal []byte // every matching line contains it
-	dfa     *dfa
+	literal  []byte // every matching line contains it
+	isPrefix bool   // every match begins with the literal
+	dfa      *dfa
 
 	matchesAll bool
 	visible    []byte // the buffer of VisibleLines
@@ -31,7 +32,9 @@ func Compile(expression string) (*Matcher, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Matcher{literal: requiredLiteral(parsed), dfa: newDFA(program), matchesAll: expression == ""}, nil
+	literal := requiredLiteral(parsed)
+	prefix, _ := program.Prefix()
+	return &Matcher{literal: literal, isPrefix: prefix == string(literal), dfa: newDFA(program), matchesAll: expression == ""}, nil
 }
 
 // requiredLiteral returns the longest text that it finds to be part of every match, or nil.
@@ -61,7 +64,7 @@ func (m *Matcher) Lines(text []byte) iter.Seq2[int, int] {
 			if found < 0 {
 				return
 			}
-			start, end := lineAround(text[from:], found)
+			start, end := lineStart(text[from:], found), lineEnd(text[from:], found)
 			if !yield(from+start, from+end) {
 				return
 			}
@@ -80,7 +83,10 @@ func (m *Matcher) find(text []byte) int {
 		if found < 0 {
 			break
 		}
-		start, end := lineAround(text, from+found)
+		start, end := from+found, lineEnd(text, from+found)
+		if !m.isPrefix {
+			start = lineStart(text, start)
+		}
 		if m.dfa.find(text[start:end]) >= 0 {
 			return start
 		}
@@ -89,10 +95,11 @@ func (m *Matcher) find(text []byte) int {
 	return -1
 }
 
-func lineAround(text []byte, offset int) (start, end int) {
-	start, end = bytes.LastIndexByte(text[:offset], '\n')+1, len(text)
+func lineStart(text []byte, offset int) int { return bytes.LastIndexByte(text[:offset], '\n') + 1 }
+
+func lineEnd(text []byte, offset int) int {
 	if i := bytes.IndexByte(text[offset:], '\n'); i >= 0 {
-		end = offset + i
+		return offset + i
 	}
-	return start, end
+	return len(text)
 }

@@ -37,7 +37,7 @@ func checkAgainstRegexp(t *testing.T, expression, text string) *Matcher {
 func FuzzMatchesLikeRegexp(f *testing.F) {
 	const text = "GET /a 200 12ms\n\nERROR: pool exhausted\nterror\nStraße \u212aelvin\r\n\xff bad byte\nGET /b 503 1200ms"
 	for _, expression := range []string{"", "^$", "pool", "(?i)error", `\berror`, `\Berror`, `\d{4}ms$`, "^GET .* 5", "200|exhausted",
-		`ms\n`, `\nERROR`, `s\s+E`, "(?s)ms.", "(?i)kelvin", "a.e", `\x{fffd}`, "(?m)^t", "(pool)?x*", "[^a-z]$", "(GET)+ /b", "("} {
+		`ms\n`, `\nERROR`, `s\s+E`, "(?s)ms.", "(?i)kelvin", "a.e", `\x{fffd}`, "(?m)^t", "(pool)?x*", "[^a-z]$", "(GET)+ /b", `rror\b`, "^rror", "("} {
 		f.Add(expression, text)
 		f.Add(expression, text+"\n")
 	}

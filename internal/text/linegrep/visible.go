@@ -54,7 +54,7 @@ func (m *Matcher) VisibleLines(text []byte) iter.Seq2[int, int] {
 			for range bytes.Count(m.visible[visibleStart:found], []byte{'\n'}) {
 				start += bytes.IndexByte(text[start:], '\n') + 1
 			}
-			if visibleStart = found; !yield(lineAround(text, start)) {
+			if visibleStart = found; !yield(start, lineEnd(text, start)) {
 				return
 			}
 		}
