@@ -48,6 +48,16 @@ type AllocListStub struct {
 	DesiredTransition     DesiredTransition
 	PreemptedAllocations  []cluster.ID
 	PreemptedByAllocation cluster.ID
+	// ContainerName is the replica's name in its project, such as shop/web-2. ContainerNames has the name
+	// of each task if there are several. Both are empty outside a project; see Container.
+	ContainerName  string            `json:",omitempty"`
+	ContainerNames map[string]string `json:",omitempty"`
+}
+
+// Container returns the name under which people see a task, or with "" the whole replica; see
+// cluster.Allocation.ContainerName. It is Name if the server is too old to know that.
+func (a AllocListStub) Container(task string) string {
+	return cmp.Or(a.ContainerNames[task], a.ContainerName, a.Name)
 }
 
 // AllocFields is cluster.AllocationStub without omitted empty fields. A type conversion keeps the
@@ -118,8 +128,19 @@ func StubWithoutResourcesOf(a *cluster.Allocation) AllocListStub {
 }
 
 func listStub(a *cluster.Allocation, fields cluster.AllocationStub) AllocListStub {
-	return AllocListStub{AllocFields: AllocFields(fields), DesiredTransition: TransitionOf(a),
+	stub := AllocListStub{AllocFields: AllocFields(fields), DesiredTransition: TransitionOf(a),
 		PreemptedAllocations: a.PreemptedAllocations(), PreemptedByAllocation: a.Details().PreemptedBy}
+	if a.Job.ProjectName() == "" {
+		return stub
+	}
+	stub.ContainerName = a.ContainerName("")
+	if g := a.Group(); g != nil && len(g.Tasks) > 1 {
+		stub.ContainerNames = make(map[string]string, len(g.Tasks))
+		for i := range g.Tasks {
+			stub.ContainerNames[g.Tasks[i].Name] = a.ContainerName(g.Tasks[i].Name)
+		}
+	}
+	return stub
 }
 
 // AllocView is the full API form of an allocation.
