@@ -56,7 +56,7 @@ func (a *Allocation) ContainerName(task string) string {
 		return name
 	case len(job.TaskGroups) > 1:
 		name += "." + group.Name
-	case task != "" && job.isComposeService():
+	case task != "" && job.IsComposeService():
 		name, task = job.ProjectName()+"/"+task, ""
 	}
 	if task != "" && len(group.Tasks) > 1 {
@@ -71,9 +71,12 @@ func (a *Allocation) ContainerName(task string) string {
 	return name + "-" + strconv.Itoa(int(a.Index)+1) + suffix
 }
 
-// isComposeService reports whether the job has the form of a translated Compose service: its job,
+// IsComposeService reports whether the job has the form of a translated Compose service: its job,
 // its only group and one of its tasks are named after the service.
-func (j *Job) isComposeService() bool {
+func (j *Job) IsComposeService() bool {
+	if len(j.TaskGroups) != 1 || j.Meta[MetaComposeProject] == "" {
+		return false
+	}
 	g := &j.TaskGroups[0]
-	return cmp.Or(j.ParentID, j.ID) == j.Meta[MetaComposeProject]+"-"+g.Name && g.Task(g.Name) != nil
+	return j.Meta[MetaComposeOneOff] != "" || cmp.Or(j.ParentID, j.ID) == j.Meta[MetaComposeProject]+"-"+g.Name && g.Task(g.Name) != nil
 }

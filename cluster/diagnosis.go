@@ -110,6 +110,7 @@ func (c CauseCode) rank() int {
 type Diagnosis struct {
 	JobID     string
 	Namespace string
+	Name      string `json:",omitempty"` // PROJECT/SERVICE, with which Text starts; "" outside a project
 	Version   uint64 // the newest
 	Condition Condition
 	Code      CauseCode // of the first cause, or the reason for the condition
@@ -123,21 +124,22 @@ type Diagnosis struct {
 
 // Cause is one reason why a job's allocations are not running as desired.
 type Cause struct {
-	Code      CauseCode
-	Text      string   // one sentence, without a final period
-	Details   []string `json:",omitempty"` // one line each
-	Remedies  []Remedy `json:",omitempty"` // most likely first
-	Since     int64    `json:",omitempty"` // unix nanoseconds; 0 if unknown
-	Waits     bool     `json:",omitempty"` // not an error so far; it can resolve by itself
-	Instances int      `json:",omitempty"` // affected allocations
-	TaskGroup string   `json:",omitempty"`
-	Task      string   `json:",omitempty"` // the task whose log has details, if Logged
-	AllocID   ID       `json:",omitzero"`  // the newest affected allocation
-	NodeID    ID       `json:",omitzero"`
-	NodeName  string   `json:",omitempty"`
-	Logged    bool     `json:",omitempty"` // the task ran there, so its log can contain the reason
-	Log       []string `json:",omitempty"` // the tail of that log, if it was fetched from the node
-	Checks    []string `json:",omitempty"` // the health check results, if they were fetched
+	Code          CauseCode
+	Text          string   // one sentence, without a final period
+	Details       []string `json:",omitempty"` // one line each
+	Remedies      []Remedy `json:",omitempty"` // most likely first
+	Since         int64    `json:",omitempty"` // unix nanoseconds; 0 if unknown
+	Waits         bool     `json:",omitempty"` // not an error so far; it can resolve by itself
+	Instances     int      `json:",omitempty"` // affected allocations
+	TaskGroup     string   `json:",omitempty"`
+	Task          string   `json:",omitempty"` // the task whose log has details, if Logged
+	AllocID       ID       `json:",omitzero"`  // the newest affected allocation
+	ContainerName string   `json:",omitempty"` // its name, in a project
+	NodeID        ID       `json:",omitzero"`
+	NodeName      string   `json:",omitempty"`
+	Logged        bool     `json:",omitempty"` // the task ran there, so its log can contain the reason
+	Log           []string `json:",omitempty"` // the tail of that log, if it was fetched from the node
+	Checks        []string `json:",omitempty"` // the health check results, if they were fetched
 
 	awaitsRestore bool // the task is waiting for an unfinished restore of its volume
 }
@@ -199,6 +201,9 @@ func (di *DiagnosisInput) Diagnose() *Diagnosis {
 		di.diagnoseAllocs(d)
 		di.addHistoryNotes(d)
 	}
+	if di.Job.ProjectName() != "" {
+		di.useProjectTerms(d)
+	}
 	return d
 }
 
@@ -236,7 +241,7 @@ func (di *DiagnosisInput) diagnoseStopped(d *Diagnosis) {
 			running++
 		}
 	}
-	cause := Cause{Code: CauseStopped, Text: "the job was stopped by a user", Since: d.Since, Remedies: []Remedy{{di.command("start"), "starts it again, unchanged"}}}
+	cause := Cause{Code: CauseStopped, Text: "the job was stopped by a user", Since: d.Since, Remedies: []Remedy{di.startRemedy()}}
 	if running > 0 {
 		d.Condition = ConditionChanging
 		d.Text = fmt.Sprintf("%s is stopping: %s still running", d.JobID, pluralize(running, "allocation is", "allocations are"))
@@ -277,7 +282,7 @@ func (di *DiagnosisInput) diagnoseParent(d *Diagnosis) {
 			if len(last.Causes) == 0 {
 				d.Causes = append(d.Causes, Cause{Code: CauseLaunchFailed, Text: last.Text, Since: last.Since})
 			}
-			if at := len(d.Causes) - max(len(last.Causes), 1); d.Causes[at].Code != CauseHeldUp {
+			if at := len(d.Causes) - max(len(last.Causes), 1); d.Causes[at].Code != CauseHeldUp && di.Job.ProjectName() == "" {
 				line := Remedy{strings.Replace(di.command("why"), ShellWord(di.Job.ID), ShellWord(last.JobID), 1), "diagnoses that launch"}
 				d.Causes[at].Remedies = append(slices.Clip(d.Causes[at].Remedies), line)
 			}

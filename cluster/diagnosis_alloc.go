@@ -211,7 +211,7 @@ func (di *DiagnosisInput) slotCause(g *TaskGroup, w *allocSlot) *Cause {
 
 // explainReschedule adds when a terminal allocation will be rescheduled, or why it will not.
 func (di *DiagnosisInput) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause) {
-	a, again := w.newest, Remedy{di.command("eval -force-reschedule"), "forces a reschedule"}
+	a, again := w.newest, di.rescheduleRemedy()
 	for _, eval := range di.Evals {
 		if eval.ID == a.Details().FollowupEvalID && eval.Status == EvalPending && eval.WaitUntil > di.Now.UnixNano() {
 			if di.rescheduleAbandoned(w, eval.WaitUntil) {

@@ -16,11 +16,11 @@ func TestRemediesNameComposeKeys(t *testing.T) {
 		{CauseOutOfMemory, 500.0, "1000m instead of 500m"},
 		{CauseOutOfMemory, -1, "mem_reservation"},
 		{CauseImageMissing, nil, "image or build in the Compose file"},
-		{CauseStartFailed, nil, "`cluster compose up`"},
+		{CauseStartFailed, nil, "Compose file or on the node, then run `cluster up`"},
 		{CausePortTaken, nil, "ports in the Compose file"},
 	} {
 		task := Task{Name: "db", Config: map[string]any{"memory_hard_limit": c.hardLimit}, Resources: Resources{MemoryMB: 64}}
-		job := &Job{Meta: map[string]string{MetaComposeProject: "shop"}, TaskGroups: []TaskGroup{{Name: "db", Tasks: []Task{task}}}}
+		job := &Job{ID: "shop-db", Meta: map[string]string{MetaComposeProject: "shop"}, TaskGroups: []TaskGroup{{Name: "db", Tasks: []Task{task}}}}
 		cause := Cause{Code: c.code, Task: "db"}
 		(&DiagnosisInput{Job: job}).addRemedies(&Allocation{Job: job, TaskGroup: "db"}, &cause)
 		if got := cause.Remedies[0].Text; !strings.Contains(got, c.want) {
@@ -33,7 +33,7 @@ func TestRemediesNameManifestFields(t *testing.T) {
 	for code, want := range map[CauseCode]string{
 		CauseOutOfMemory:  "resources.limits.memory in the manifest: 128Mi instead of 64Mi",
 		CauseImageMissing: "imagePullSecrets",
-		CauseStartFailed:  "`cluster kube apply`",
+		CauseStartFailed:  "manifest or on the node, then run `cluster up`",
 		CausePortTaken:    "hostPort",
 	} {
 		job := &Job{Meta: map[string]string{MetaComposeProject: "kube.shop", MetaKubeObject: "deployment/db"},
@@ -42,6 +42,34 @@ func TestRemediesNameManifestFields(t *testing.T) {
 		(&DiagnosisInput{Job: job}).addRemedies(&Allocation{Job: job, TaskGroup: "db"}, &cause)
 		if got := cause.Remedies[0].Text; !strings.Contains(got, want) {
 			t.Errorf("%s: remedy = %q, want %q in it", code, got, want)
+		}
+	}
+}
+
+func TestDiagnosisUsesTheTermsOfItsProject(t *testing.T) {
+	for _, c := range []struct {
+		id, task   string
+		meta       map[string]string
+		text, step string
+	}{
+		{"shop-web", "web", map[string]string{MetaComposeProject: "shop"}, "shop/web is down: its replica is not running; it fails to start", "Compose file"},
+		{"web", "app", map[string]string{MetaComposeProject: "kube.shop", MetaKubeObject: "deployment/web"}, "shop/web is down: its pod is not running; it fails to start", "manifest"},
+		{"web", "app", map[string]string{MetaComposeProject: "shop"}, "shop/web is down: its allocation is not running; it fails to start", "job file"},
+	} {
+		job := &Job{ID: c.id, Namespace: "team", Type: JobTypeService, Meta: c.meta, TaskGroups: []TaskGroup{{Name: "web", Count: 1, Tasks: []Task{{Name: c.task}}}}}
+		node := &Node{ID: ID{1}, Name: "a", Status: NodeStatusReady}
+		alloc := &Allocation{ID: ID{2}, Job: job, TaskGroup: "web", NodeID: node.ID, ClientStatus: ClientFailed, DesiredStatus: DesiredRun, TaskStates: []TaskState{
+			{Name: c.task, State: TaskDead, Failed: true, Events: []TaskEvent{{Type: EventDriverFailure, Time: 1, Details: &EventDetails{Message: "memory allocation failed"}}}}}}
+		d := (&DiagnosisInput{Job: job, Allocs: []*Allocation{alloc}, Nodes: []*Node{node}}).Diagnose()
+		cause := d.Causes[0]
+		if d.Text != c.text || d.Name != "shop/web" || cause.ContainerName != "shop/web-1" {
+			t.Errorf("got %q for %q and %q, want %q", d.Text, d.Name, cause.ContainerName, c.text)
+		}
+		if !strings.HasPrefix(cause.Text, "shop/web-1 failed to start") || !strings.HasSuffix(cause.Text, "memory allocation failed") {
+			t.Errorf("cause = %q, want the container's name and the unchanged error", cause.Text)
+		}
+		if first, last := cause.Remedies[0], cause.Remedies[len(cause.Remedies)-1]; !strings.Contains(first.Text, c.step) || last.Command != "cluster start -namespace=team shop/web" {
+			t.Errorf("remedies = %+v, want a change to the %s, and `cluster start`", cause.Remedies, c.step)
 		}
 	}
 }

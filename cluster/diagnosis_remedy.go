@@ -33,18 +33,17 @@ func (di *DiagnosisInput) causeText(c *Cause) string {
 // addRemedies adds the remedies for a failing allocation.
 func (di *DiagnosisInput) addRemedies(a *Allocation, c *Cause) {
 	add := func(command, text string) { c.Remedies = append(c.Remedies, Remedy{command, text}) }
-	id := a.ID.Short()
 	spec := a.Group().Task(c.Task)
 	switch c.Code {
 	case CauseImageMissing:
 		add("", di.advice("fix the task's image name in the job file, or push the image, then run the job again",
-			"fix the service's image or build in the Compose file, or push the image"+composeUp,
-			"fix the container's image or imagePullSecrets in the manifest, or push the image"+kubeApply))
+			"fix the service's image or build in the Compose file, or push the image"+thenUp,
+			"fix the container's image or imagePullSecrets in the manifest, or push the image"+thenUp))
 	case CauseFileMissing:
 		add("", "check that the artifact's URL is correct and reachable from the node, fix the job file, then run the job again")
 	case CauseStartFailed:
 		add("", di.advice("fix the error in the job file or on the node, then run the job again",
-			"fix the error in the Compose file or on the node"+composeUp, "fix the error in the manifest or on the node"+kubeApply))
+			"fix the error in the Compose file or on the node"+thenUp, "fix the error in the manifest or on the node"+thenUp))
 	case CausePortTaken:
 		add("", "stop whatever uses the port on node "+a.NodeName+di.advice(", or remove the static port number from the job file to get a dynamic one",
 			", or change the service's ports in the Compose file", ", or change hostPort in the manifest"))
@@ -52,12 +51,14 @@ func (di *DiagnosisInput) addRemedies(a *Allocation, c *Cause) {
 		if spec != nil && spec.Resources.MemoryMB > 0 {
 			add("", di.memoryAdvice(spec))
 		}
-		add(commandLine("cluster", "top", a.JobID()), "shows its resource usage")
+		add(di.nameCommand("top", a.Job.DisplayName()), "shows its resource usage")
 	case CauseCrashLoop, CauseTaskFailed:
-		add(commandLine("cluster", "alloc", "logs", "-stderr", id, c.Task), "shows the task's stderr; omit -stderr for stdout")
+		c.Remedies = append(c.Remedies, di.logsRemedy(a, c.Task))
 	case CauseCheckFailing, CauseUnhealthy:
-		add("cluster alloc checks "+id, "shows the result of each health check")
-		add(commandLine("cluster", "alloc", "logs", "-stderr", id, c.Task), "shows the task's stderr; omit -stderr for stdout")
+		if di.Job.ProjectName() == "" {
+			add("cluster alloc checks "+a.ID.Short(), "shows the result of each health check")
+		}
+		c.Remedies = append(c.Remedies, di.logsRemedy(a, c.Task))
 	}
 	if !c.Waits && c.Code != CauseWaitsForVariable && c.Code != CauseWaitsForOther && a.Job.Version == di.Job.Version {
 		di.suggestRevert(c)
@@ -80,7 +81,7 @@ func (di *DiagnosisInput) suggestRevert(c *Cause) {
 	}
 	for _, v := range di.Versions {
 		if v.Stable && v.Version < di.Job.Version {
-			c.Remedies = append(c.Remedies, Remedy{di.command("revert", fmt.Sprint(v.Version)), fmt.Sprintf("rolls back to stable version %d", v.Version)})
+			c.Remedies = append(c.Remedies, di.revertRemedy(v))
 			return
 		}
 	}

@@ -62,8 +62,13 @@ func describeLogs(rec *allocRecord) *logstore.Alloc {
 	if job.IsSystem() {
 		described.Source.Replica += a.NodeID.String()
 	}
+	if job.ProjectName() != "" {
+		described.Containers = map[string]string{}
+	}
 	for _, t := range rec.Tasks {
-		described.Tasks = append(described.Tasks, t.Name)
+		if described.Tasks = append(described.Tasks, t.Name); described.Containers != nil {
+			described.Containers[t.Name] = a.ContainerName(t.Name)
+		}
 	}
 	return described
 }

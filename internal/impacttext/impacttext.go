@@ -147,7 +147,7 @@ func Qualified(namespace, name string) string {
 func Detail(s api.ServiceImpact) string {
 	var parts []string
 	if s.Outcome == api.OutcomeDegraded {
-		parts = append(parts, fmt.Sprintf("%d of %s would run", s.RunningAfter, plural(s.Running, "allocation")))
+		parts = append(parts, fmt.Sprintf("%d of %s would run", s.RunningAfter, plural(s.Running, "replica")))
 	}
 	if len(s.To) > 0 && s.Outcome != api.OutcomeStaysDown {
 		to := "to " + Names(lists.AppendUnique([]string(nil), s.To...), maxSummaryNodes)

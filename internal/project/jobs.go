@@ -67,6 +67,12 @@ func RunsOnlyOnce(job *cluster.Job) bool {
 	return job.IsBatch() && !job.IsTemplate() && job.Meta[cluster.MetaKubeObject] != ""
 }
 
+// IsStoppable reports whether stopping a project stops the job. One that has completed is left alone,
+// because it would run again when the project starts.
+func IsStoppable(job *cluster.Job) bool {
+	return !job.Stop && (job.Status != cluster.JobStatusDead || !job.IsBatch())
+}
+
 // AutoReverts reports whether the servers roll the job back when its deployment fails.
 func AutoReverts(job *cluster.Job) bool {
 	return slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Update != nil && g.Update.AutoRevert })

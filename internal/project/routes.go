@@ -15,20 +15,10 @@ type ServiceRoutes struct {
 	Tags    []string
 }
 
-// IsComposeService reports whether a job was translated from a Compose service, and not from a
-// Kubernetes workload or a job file.
-func IsComposeService(job *cluster.Job) bool {
-	if job.Meta[MetaProject] == "" || job.Meta[cluster.MetaKubeObject] != "" || len(job.TaskGroups) != 1 || job.IsTemplate() {
-		return false
-	}
-	g := &job.TaskGroups[0]
-	return job.ID == JobID(job.Meta[MetaProject], g.Name) && g.Task(g.Name) != nil
-}
-
 // RoutesOf returns the routes of a Compose service's job, or nil for another job. It leaves out
 // the definitions of middlewares, which can have secrets.
 func RoutesOf(job *cluster.Job) (all []ServiceRoutes) {
-	if !IsComposeService(job) {
+	if !job.IsComposeService() || job.IsTemplate() || job.ParentID != "" || job.Meta[MetaOneOff] != "" {
 		return nil
 	}
 	for _, s := range job.TaskGroups[0].Services {

@@ -147,11 +147,16 @@ func listStub(a *cluster.Allocation, fields cluster.AllocationStub) AllocListStu
 type AllocView struct {
 	cluster.AllocationView
 	DesiredTransition DesiredTransition
+	ContainerName     string `json:",omitempty"` // as in AllocListStub
 }
 
 // AllocViewOf returns the full API form of an allocation. n is nil if the node is unknown.
 func AllocViewOf(a *cluster.Allocation, n *cluster.Node) AllocView {
-	return AllocView{AllocationView: a.View(n), DesiredTransition: TransitionOf(a)}
+	view := AllocView{AllocationView: a.View(n), DesiredTransition: TransitionOf(a)}
+	if a.Job.ProjectName() != "" {
+		view.ContainerName = a.ContainerName("")
+	}
+	return view
 }
 
 // AllocStopResponse names the evaluation that replaces a stopped allocation.

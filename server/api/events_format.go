@@ -20,6 +20,7 @@ type EventFormatter struct {
 	Namespace string            // objects in other namespaces get their namespace as a prefix
 	lastText  map[string]string // by topic and key
 	lastAlloc map[cluster.ID]reportedAlloc
+	services  map[cluster.JobKey]string // the names of the projects' jobs that events have shown
 }
 
 // reportedAlloc is what an [EventFormatter] last reported about an allocation.
@@ -55,7 +56,7 @@ type eventPayload struct {
 	Job        *cluster.Job
 	Deleted    bool
 	Evaluation *cluster.Evaluation
-	Allocation *AllocFields
+	Allocation *eventAlloc
 	Deployment *cluster.Deployment
 	Node       *cluster.Node
 	Service    *cluster.ServiceRegistration
@@ -65,10 +66,20 @@ type eventPayload struct {
 	Certificate *cluster.CertificateStatus
 }
 
+type eventAlloc struct {
+	AllocFields
+	ContainerName string
+}
+
+// jobName returns PROJECT/SERVICE if that is known, and otherwise "job ID".
+func (f *EventFormatter) jobName(namespace, id string) string {
+	return cmp.Or(f.services[cluster.JobKey{Namespace: namespace, ID: id}], "job "+id)
+}
+
 // Format formats an event.
 func (f *EventFormatter) Format(e *Event) FormattedEvent {
-	if f.lastText == nil || len(f.lastText)+len(f.lastAlloc) > maxRemembered {
-		f.lastText, f.lastAlloc = map[string]string{}, map[cluster.ID]reportedAlloc{}
+	if f.lastText == nil || len(f.lastText)+len(f.lastAlloc)+len(f.services) > maxRemembered {
+		f.lastText, f.lastAlloc, f.services = map[string]string{}, map[cluster.ID]reportedAlloc{}, map[cluster.JobKey]string{}
 	}
 	var p eventPayload
 	if err := json.Unmarshal(e.Payload, &p); err != nil {
@@ -79,13 +90,16 @@ func (f *EventFormatter) Format(e *Event) FormattedEvent {
 	case p.Stream != nil:
 		return describe("", "some events are missing here: "+p.Stream.Reason)
 	case p.Job != nil:
-		formatted = formatJob(e, &p)
+		if p.Job.ProjectName() != "" {
+			f.services[p.Job.Key()] = p.Job.DisplayName()
+		}
+		formatted = formatJob(e, &p, f.jobName(p.Job.Namespace, p.Job.ID))
 	case p.Evaluation != nil:
-		formatted = formatEval(p.Evaluation)
+		formatted = formatEval(p.Evaluation, f.jobName(p.Evaluation.Namespace, p.Evaluation.JobID))
 	case p.Allocation != nil:
-		return f.addNamespace(e, f.formatAlloc(p.Allocation))
+		return f.addNamespace(e, f.formatAlloc(&p.Allocation.AllocFields, cmp.Or(p.Allocation.ContainerName, p.Allocation.Name)))
 	case p.Deployment != nil:
-		formatted = formatDeployment(e, p.Deployment)
+		formatted = formatDeployment(e, p.Deployment, f.jobName(p.Deployment.Namespace, p.Deployment.JobID))
 	case p.Node != nil:
 		return f.formatNode(e, p.Node)
 	case p.Service != nil:
@@ -116,8 +130,8 @@ func (f *EventFormatter) addNamespace(e *Event, formatted FormattedEvent) Format
 	return formatted
 }
 
-func formatJob(e *Event, p *eventPayload) FormattedEvent {
-	j, subject := p.Job, "job "+p.Job.ID
+func formatJob(e *Event, p *eventPayload, subject string) FormattedEvent {
+	j := p.Job
 	switch {
 	case p.Deleted:
 		return describe(subject, " was removed").notable(cluster.ConditionChanging)
@@ -135,7 +149,7 @@ func formatJob(e *Event, p *eventPayload) FormattedEvent {
 	return FormattedEvent{} // allocation events cover it
 }
 
-func formatEval(e *cluster.Evaluation) FormattedEvent {
+func formatEval(e *cluster.Evaluation, subject string) FormattedEvent {
 	if len(e.FailedTGAllocs) == 0 {
 		return FormattedEvent{}
 	}
@@ -143,12 +157,12 @@ func formatEval(e *cluster.Evaluation) FormattedEvent {
 	for _, name := range slices.Sorted(maps.Keys(e.FailedTGAllocs)) {
 		groups = append(groups, fmt.Sprintf("%s (%d)", name, max(1, e.QueuedAllocations[name])))
 	}
-	return describe("job "+e.JobID, fmt.Sprintf(": cannot place %s: see `cluster job why %s`", strings.Join(groups, ", "), e.JobID)).notable(cluster.ConditionUnhealthy)
+	return describe(subject, fmt.Sprintf(": cannot place %s: see `cluster why %s`", strings.Join(groups, ", "), strings.TrimPrefix(subject, "job "))).notable(cluster.ConditionUnhealthy)
 }
 
 // formatAlloc describes what changed since the allocation's last event.
-func (f *EventFormatter) formatAlloc(a *AllocFields) FormattedEvent {
-	subject := fmt.Sprintf("%s on %s", a.Name, cmp.Or(a.NodeName, a.NodeID.Short()))
+func (f *EventFormatter) formatAlloc(a *AllocFields, name string) FormattedEvent {
+	subject := fmt.Sprintf("%s on %s", name, cmp.Or(a.NodeName, a.NodeID.Short()))
 	state := a.ClientStatus.String()
 	if a.DesiredStatus != cluster.DesiredRun && !a.ClientStatus.Terminal() {
 		state = "to stop"
@@ -231,8 +245,7 @@ func newestTaskEvent(a *AllocFields) (last cluster.TaskEventView, task string) {
 	return last, task
 }
 
-func formatDeployment(e *Event, d *cluster.Deployment) FormattedEvent {
-	subject := "job " + d.JobID
+func formatDeployment(e *Event, d *cluster.Deployment, subject string) FormattedEvent {
 	version := fmt.Sprintf(": version %d ", d.JobVersion)
 	switch {
 	case e.Type == "DeploymentPromotion":

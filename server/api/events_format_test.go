@@ -33,7 +33,7 @@ func TestEventFormatting(t *testing.T) {
 		{"Allocation", "AllocationUpdated", instance(11, "stop", "failed", "", `{"Healthy": true}`, "Exit code 3"), "web.app[0] on n1 has failed: Exit code 3"},
 		{"Evaluation", "EvaluationUpdated", `{"Evaluation": {"JobID": "web", "Status": "complete"}}`, ""},
 		{"Evaluation", "EvaluationUpdated", `{"Evaluation": {"JobID": "web", "FailedTGAllocs": {"app": {}}, "QueuedAllocations": {"app": 3}}}`,
-			"job web: cannot place app (3): see `cluster job why web`"},
+			"job web: cannot place app (3): see `cluster why web`"},
 		{"Node", "NodeDrain", `{"Node": {"Name": "n1", "Status": "ready", "Events": [{"Message": "Node drain strategy set", "CreateIndex": 1}]}}`, "node n1: Node drain strategy set"},
 		{"Deployment", "DeploymentStatusUpdate", `{"Deployment": {"JobID": "web", "JobVersion": 2, "Status": "successful"}}`, "job web: version 2 was deployed successfully"},
 		{"Service", "ServiceRegistration", `{"Service": {"ServiceName": "site", "Address": "192.0.2.1", "Port": 80}}`, "service site at 192.0.2.1:80 is failing its health checks"},

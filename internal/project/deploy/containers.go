@@ -15,14 +15,16 @@ import (
 
 // Container is one task of one allocation, in Docker's terms.
 type Container struct {
-	Name     string // PROJECT-SERVICE-NUMBER
-	Service  string
-	State    string // created, running, restarting, exited or lost
-	Health   string // starting, healthy, unhealthy, or "" without a health check
-	ExitCode int    // of the last exit; 0 while it runs
-	Restarts int
-	Node     string
-	AllocID  cluster.ID
+	Name string // PROJECT-SERVICE-NUMBER, as in Docker
+	// ContainerName is the name for people, such as shop/web-2; see cluster.Allocation.ContainerName.
+	ContainerName string
+	Service       string
+	State         string // created, running, restarting, exited or lost
+	Health        string // starting, healthy, unhealthy, or "" without a health check
+	ExitCode      int    // of the last exit; 0 while it runs
+	Restarts      int
+	Node          string
+	AllocID       cluster.ID
 
 	hookFailure string // see postStartFailure
 	backedOff   bool   // see handleBackoff
@@ -49,6 +51,9 @@ func NewContainer(project string, a api.AllocListStub, service string, checks ma
 	t := a.TaskStates[service]
 	c := Container{Name: fmt.Sprintf("%s-%s-%d", project, service, rollout.Number(a)), Service: service, State: Created,
 		Restarts: int(t.Restarts), Node: a.NodeName, AllocID: a.ID}
+	if c.ContainerName = a.Container(service); a.ContainerName == "" && project != "" { // the server is too old to name it
+		c.ContainerName = fmt.Sprintf("%s/%s-%d", project, service, rollout.Number(a))
+	}
 	exited := false
 	c.hookFailure = postStartFailure(t)
 	for _, e := range t.Events {

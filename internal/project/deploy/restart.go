@@ -45,6 +45,33 @@ func (e *Engine) StartLocked(ctx context.Context, ids []string, o StartOptions) 
 	return e.withLock(ctx, func(ctx context.Context) error { return e.Start(ctx, ids, o) })
 }
 
+// AwaitRollouts waits until the jobs, which another caller has changed, are healthy. The error may be
+// a *StartError.
+func (e *Engine) AwaitRollouts(ctx context.Context, ids []string) error {
+	var jobs []*startingJob
+	for _, id := range ids {
+		job, _, err := e.client.Job(ctx, id, e.query())
+		if err != nil {
+			return err
+		}
+		j := newStartingJob(job)
+		j.rollout, j.submitted = true, true
+		jobs = append(jobs, j)
+	}
+	return e.startInOrder(ctx, jobs, true, 0)
+}
+
+// newStartingJob returns a registered job with the services and the goal of its format.
+func newStartingJob(job *cluster.Job) *startingJob {
+	switch {
+	case job.IsComposeService():
+		return &startingJob{id: job.ID, services: taskNames(job)}
+	case job.IsBatch():
+		return &startingJob{id: job.ID, services: []string{job.ID}, pods: project.PodsCompleted}
+	}
+	return &startingJob{id: job.ID, services: []string{job.ID}, pods: project.PodsReady}
+}
+
 // restartableJobs returns the jobs, dependencies first.
 func (e *Engine) restartableJobs(ctx context.Context, ids []string, condition ConditionFunc) (jobs []*startingJob, _ error) {
 	for _, wave := range slices.Backward(project.StopOrder(ids, e.record.DependsOn)) {
@@ -83,7 +110,7 @@ func (e *Engine) restartableJob(ctx context.Context, id string) (*startingJob, e
 	if err != nil {
 		return nil, err
 	}
-	j := &startingJob{id: id, services: taskNames(job)}
+	j := newStartingJob(job)
 	replicas := rollout.Latest(job, allocs)
 	exited := slices.DeleteFunc(slices.Clone(replicas), func(a api.AllocListStub) bool { return !a.ClientStatus.Terminal() })
 	switch {

@@ -611,13 +611,8 @@ func (e *Engine) submitVersions(ctx context.Context, versions []*jobVersion, for
 
 func (e *Engine) startingVersion(v *jobVersion, force bool) *startingJob {
 	job := v.next
-	j := &startingJob{id: job.ID, services: []string{job.ID}, rollout: true, pods: project.PodsReady}
-	switch {
-	case project.IsComposeService(job):
-		j.services, j.pods = taskNames(job), ""
-	case job.IsBatch():
-		j.pods = project.PodsCompleted
-	}
+	j := newStartingJob(job)
+	j.rollout = true
 	for _, d := range e.record.Dependencies[job.ID] {
 		d.Optional = d.Optional || force
 		j.dependsOn = append(j.dependsOn, d)

@@ -19,6 +19,7 @@ type Source struct {
 	Group      string
 	AllocID    cluster.ID
 	AllocName  string
+	Container  string `json:",omitempty"` // the task's name in its project, such as shop/web-2
 	// Replica is the same for the allocations that replace each other, also across launches.
 	Replica   string
 	Task      string

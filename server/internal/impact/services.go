@@ -12,7 +12,6 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
-	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
@@ -57,10 +56,7 @@ func runningServices(sn *state.Snapshot) (all []*service) {
 
 // ServiceName returns PROJECT/SERVICE or the job's ID, and adds the group if the job has several.
 func ServiceName(job *cluster.Job, group string) string {
-	name := job.ID
-	if owner := job.Meta[cluster.MetaComposeProject]; owner != "" && job.Meta[cluster.MetaKubeObject] == "" {
-		name = owner + "/" + project.ServiceName(owner, job.ID)
-	}
+	name := job.DisplayName()
 	if len(job.TaskGroups) > 1 {
 		name += "." + group
 	}

@@ -63,7 +63,7 @@ func unmanagedData(a *cluster.Allocation, node *cluster.Node) (all []api.VolumeI
 		}
 	}
 	if g.EphemeralDisk.Inherits() {
-		add(a.Name()+":/alloc/data", "a sticky ephemeral disk")
+		add(a.ContainerName("")+":/alloc/data", "a sticky ephemeral disk")
 	}
 	return all
 }

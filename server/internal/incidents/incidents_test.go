@@ -33,7 +33,7 @@ func TestOOMKillLastsUntilTheTaskRunsAgain(t *testing.T) {
 	c.report(a, started)
 	const line = "02:14-02:16 oom-kill shop/db down: killed at its memory limit of 512 MiB x2"
 	got := c.expect(line)[0]
-	if want := "cluster job logs -until 2030-01-10T02:14:00.004Z -tail 20 -alloc " + a.String() + " -task main shop-db"; got.LogsCommand != want || got.NodeName != "a" || got.Project != "shop" {
+	if want := "cluster logs -until 2030-01-10T02:14:00.004Z -tail 20 shop/db"; got.LogsCommand != want || got.NodeName != "a" || got.Project != "shop" {
 		t.Errorf("got %+v, want the command %s", got, want)
 	}
 	c.apply(&state.DeregisterJob{At: c.at(), Namespace: job.Namespace, ID: job.ID, Purge: true})
@@ -131,7 +131,7 @@ func TestFailedDeploymentHasItsUserAndExplainsItsExits(t *testing.T) {
 	c.commit(job, cluster.Plan{Deployments: []cluster.Deployment{d}})
 	all := c.expect("02:00-02:01 deployment shop/web version 0 failed to deploy: Failed due to unhealthy allocations by user ada",
 		"  02:00- exit shop/web down: exited with code 2")
-	if want := "cluster job logs -since 2030-01-10T01:59:00Z -until 2030-01-10T02:02:00Z shop-web"; all[0].LogsCommand != want {
+	if want := "cluster logs -since 2030-01-10T01:59:00Z -until 2030-01-10T02:02:00Z shop/web"; all[0].LogsCommand != want {
 		t.Errorf("got %s, want %s", all[0].LogsCommand, want)
 	}
 }
@@ -574,7 +574,7 @@ func TestFailuresWithoutAnOutageEndAtOnce(t *testing.T) {
 	c.report(web, cluster.TaskEvent{Type: cluster.EventHookMessage, Details: &cluster.EventDetails{OOMKilled: true}})
 	all := c.expect("02:00-02:00 exit shop/import (namespace prod) failed: exited with code 1",
 		"02:00-02:00 oom-kill shop/web ran out of memory: a process was killed at its memory limit of 512 MiB")
-	if !strings.HasPrefix(all[0].LogsCommand, "cluster job logs -namespace=prod ") {
+	if !strings.HasPrefix(all[0].LogsCommand, "cluster logs -namespace=prod ") {
 		t.Errorf("%s lacks the namespace", all[0].LogsCommand)
 	}
 }

@@ -109,11 +109,17 @@ func logsCommand(i api.Incident) string {
 		}
 		return command
 	}
-	words := []string{"cluster job logs"}
+	words, name := []string{"cluster job logs"}, i.JobID
+	inProject := i.Project != "" && strings.HasPrefix(i.Object, i.Project+"/")
+	if inProject {
+		words, name = []string{"cluster logs"}, i.Object
+	}
 	if i.Namespace != cluster.DefaultNamespace {
 		words = append(words, "-namespace="+cluster.ShellWord(i.Namespace))
 	}
 	switch {
+	case !i.CauseTime.IsZero() && inProject:
+		words = append(words, "-until", i.CauseTime.Format(time.RFC3339Nano), "-tail 20")
 	case !i.CauseTime.IsZero():
 		words = append(words, "-until", i.CauseTime.Format(time.RFC3339Nano), "-tail 20 -alloc", i.AllocID.String(), "-task", cluster.ShellWord(i.Task))
 	case i.End.IsZero():
@@ -121,5 +127,5 @@ func logsCommand(i api.Incident) string {
 	default:
 		words = append(words, "-since", since.Format(time.RFC3339), "-until", until.Format(time.RFC3339))
 	}
-	return strings.Join(append(words, cluster.ShellWord(i.JobID)), " ")
+	return strings.Join(append(words, cluster.ShellWord(name)), " ")
 }

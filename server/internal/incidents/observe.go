@@ -186,7 +186,9 @@ func jobIncident(job *cluster.Job) api.Incident {
 	id, project := cmp.Or(job.ParentID, job.ID), syncjob.ProjectOf(job)
 	i := api.Incident{Object: id, Namespace: job.Namespace, Project: project, JobID: id}
 	if project != "" {
-		i.Object = project + "/" + strings.TrimPrefix(id, project+"-")
+		parent := *job
+		parent.ID, parent.ParentID = id, "" // a backup test has its service's name here
+		i.Object = parent.DisplayName()
 	}
 	return i
 }

@@ -24,9 +24,9 @@ func (f *finder) findVolumesLeftBehind() {
 			}
 			f.add(v.ID.String(), api.Problem{Code: api.ProblemVolumeLeftBehind, Severity: api.SeverityWarning, Object: v.JobID, Namespace: v.Namespace,
 				JobID: v.JobID, NodeID: n.ID, Since: fromNanos(successor.CreateTime), CausedBy: f.downProblem(n.ID),
-				Title: "Job " + qualified(v.Namespace, v.JobID) + " runs without its earlier data in " + v.Path,
-				Detail: fmt.Sprintf("allocation %s runs on node %s, and the data of its anonymous volume is in %s on node %s",
-					successor.ID.Short(), successor.NodeName, v.HostPath, n.Name),
+				Title: jobTitle(successor.Job) + " runs without its earlier data in " + v.Path,
+				Detail: fmt.Sprintf("%s runs on node %s, and the data of its anonymous volume is in %s on node %s",
+					containerName(successor), successor.NodeName, v.HostPath, n.Name),
 				Remedy: "If it has written nothing new, stop and start the job to return it to that data. " +
 					"Otherwise copy what you need, and delete the old copy",
 				Command: command("volume anonymous delete", v.Namespace, v.ID.Short())})

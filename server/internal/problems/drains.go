@@ -33,8 +33,8 @@ func (f *finder) findBlockedDrains() {
 			node := cluster.ShellWord(n.Name)
 			f.add(n.ID.String()+"/"+jobKey(a.Job), api.Problem{Code: api.ProblemDrainBlocked, Severity: api.SeverityWarning,
 				Object: a.JobID(), Namespace: a.Namespace(), JobID: a.JobID(), NodeID: n.ID, Since: drain.StartedAt,
-				Title: fmt.Sprintf("The drain of node %s will stop job %s at %s",
-					n.Name, qualified(a.Namespace(), a.JobID()), formatTime(drain.ForceDeadline)),
+				Title: fmt.Sprintf("The drain of node %s will stop %s at %s",
+					n.Name, jobName(a.Job), formatTime(drain.ForceDeadline)),
 				Detail: obstacle.detail, Command: obstacle.command,
 				Remedy: fmt.Sprintf("Cancel the drain with `cluster node drain -disable %s`, and use `cluster node maintain %s` for a reboot. "+
 					"To empty the node, %s", node, node, obstacle.remedy)})
@@ -77,7 +77,7 @@ func (f *finder) drainObstacle(a *cluster.Allocation) (_ migrationObstacle, bloc
 	for eval := range f.Snapshot.EvalsByJob(a.Namespace(), a.JobID()) {
 		if failure, failed := eval.FailedTGAllocs[a.TaskGroup]; failed && eval.Status == cluster.EvalBlocked {
 			return migrationObstacle{"no other node can run it: " + strings.Join(failure.Reasons(a.Namespace()), "; "),
-				"see what the job needs, and provide it on another node", command("job why", a.Namespace(), a.JobID())}, true
+				"see what the job needs, and provide it on another node", whyCommand(a.Job)}, true
 		}
 	}
 	return migrationObstacle{}, false

@@ -50,7 +50,37 @@ func jobKey(job *cluster.Job) string { return job.Namespace + "/" + job.ID }
 
 func jobProblem(code api.ProblemCode, job *cluster.Job) api.Problem {
 	return api.Problem{Code: code, Severity: api.SeverityWarning, Object: job.ID, Namespace: job.Namespace, JobID: job.ID,
-		Remedy: "See the causes, the logs and the remedies", Command: command("job why", job.Namespace, job.ID)}
+		Remedy: "See the causes, the logs and the remedies", Command: whyCommand(job)}
+}
+
+// whyCommand returns the command that diagnoses a job. In a project, that of a launch's service does.
+func whyCommand(job *cluster.Job) string {
+	if job.ProjectName() != "" {
+		return command("why", job.Namespace, job.DisplayName())
+	}
+	return command("job why", job.Namespace, job.ID)
+}
+
+// jobName names a job in a sentence, such as "job web" or "service shop/web".
+func jobName(job *cluster.Job) string {
+	if job.ProjectName() != "" {
+		return "service " + qualified(job.Namespace, job.DisplayName())
+	}
+	return "job " + qualified(job.Namespace, job.ID)
+}
+
+// jobTitle is jobName at the start of a sentence.
+func jobTitle(job *cluster.Job) string {
+	name := jobName(job)
+	return strings.ToUpper(name[:1]) + name[1:]
+}
+
+// containerName names an allocation in a sentence.
+func containerName(a *cluster.Allocation) string {
+	if a.Job.ProjectName() != "" {
+		return a.ContainerName("")
+	}
+	return "allocation " + a.ID.Short()
 }
 
 // addUnhealthyJob adds the problem of a job, if it has one besides its failed deployment. deployment
@@ -62,7 +92,7 @@ func (f *finder) addUnhealthyJob(job *cluster.Job, d *cluster.Diagnosis, deploym
 	p := jobProblem(api.ProblemJobUnhealthy, job)
 	p.ID = "job/" + jobKey(job) // without the code, which can change during one outage
 	p.Severity, p.Since, p.Detail = severity(d.Running == 0), fromNanos(d.Since), firstCause(d)
-	p.Title = "Job " + qualified(job.Namespace, job.ID) + strings.TrimPrefix(d.Text, job.ID)
+	p.Title = jobTitle(job) + strings.TrimPrefix(d.Text, job.DisplayName())
 	if slices.Contains(placementCauses, d.Code) {
 		p.Code = api.ProblemJobBlocked
 	}
@@ -130,9 +160,13 @@ func (f *finder) findFailedDeployment(job *cluster.Job, d *cluster.Diagnosis) st
 	}
 	p := jobProblem(api.ProblemDeploymentFailed, job)
 	p.ID = problemID(p.Code, fmt.Sprintf("%s/%d", jobKey(job), failed.JobVersion))
-	p.Title = fmt.Sprintf("The deployment of job %s, version %d, failed", qualified(job.Namespace, job.ID), failed.JobVersion)
+	p.Title = fmt.Sprintf("The deployment of %s, version %d, failed", jobName(job), failed.JobVersion)
 	p.Detail, p.Since = failed.StatusDescription, fromNanos(failed.ModifyTime)
 	p.Remedy, p.Command = "See which allocations failed, and submit a fixed version", command("deployment status", job.Namespace, failed.ID.Short())
+	if job.ProjectName() != "" {
+		p.Detail = strings.Replace(p.Detail, "unhealthy allocations", "unhealthy replicas", 1)
+		p.Remedy, p.Command = "See what happened, and deploy a fixed version", command("why -since 1h", job.Namespace, job.DisplayName())
+	}
 	f.add("", p)
 	if failed.JobVersion != job.Version {
 		return ""

@@ -38,10 +38,10 @@ func (f *finder) findLaunchProblems(job *cluster.Job) {
 	if p.Detail, p.Since, overlapping = f.missedLaunch(job, launches); p.Detail == "" {
 		return
 	}
-	p.Title = "Periodic job " + qualified(job.Namespace, job.ID) + " missed a launch"
+	p.Title = "Periodic " + jobName(job) + " missed a launch"
 	p.Remedy, p.Command = "Remove the cause, and launch it now if needed", command("job periodic force", job.Namespace, job.ID)
 	if overlapping != nil { // a forced launch would run beside it
-		p.Remedy, p.Command = "Check that launch, and stop it if it hangs", command("job why", job.Namespace, overlapping.ID)
+		p.Remedy, p.Command = "Check that launch, and stop it if it hangs", whyCommand(overlapping)
 	}
 	f.add(jobKey(job), p)
 }
@@ -59,12 +59,12 @@ func (f *finder) findFailedLaunch(job *cluster.Job, launches []*cluster.Job) {
 			continue
 		}
 		p := jobProblem(api.ProblemPeriodicFailed, job)
-		p.Title = "The last launch of periodic job " + qualified(job.Namespace, job.ID) + " failed"
+		p.Title = "The last launch of periodic " + jobName(job) + " failed"
 		if !job.IsPeriodic() {
-			p.Code, p.ID, p.Title = api.ProblemJobUnhealthy, "job/"+jobKey(job), "The last dispatch of job "+qualified(job.Namespace, job.ID)+" failed"
+			p.Code, p.ID, p.Title = api.ProblemJobUnhealthy, "job/"+jobKey(job), "The last dispatch of "+jobName(job)+" failed"
 		}
 		p.Detail, p.Since, p.CausedBy = firstCause(d), fromNanos(d.Since), f.lostNodeOf(launch, d)
-		p.Severity, p.Command = severity(job.IsPeriodic()), command("job why", job.Namespace, launch.ID)
+		p.Severity, p.Command = severity(job.IsPeriodic()), whyCommand(launch)
 		f.add(jobKey(job), p)
 		return
 	}

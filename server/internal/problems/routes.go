@@ -83,11 +83,11 @@ func (f *finder) refusedRoute(faults []reportedFault) api.Problem {
 	}
 	p := jobProblem(api.ProblemRouteRefused, job)
 	p.Severity, p.Since = severity(len(faults) >= serving), fromSeconds(oldest.Since)
-	p.Title = fmt.Sprintf("Job %s refuses the ingress's connections on port %d", qualified(job.Namespace, job.ID), oldest.Port)
+	p.Title = fmt.Sprintf("%s refuses the ingress's connections on port %d", jobTitle(job), oldest.Port)
 	if len(faults) < serving {
-		p.Title += fmt.Sprintf(", in %d of %d allocations", len(faults), serving)
+		p.Title += fmt.Sprintf(", in %d of %d replicas", len(faults), serving)
 	}
-	p.Detail = fmt.Sprintf("allocation %s on node %s: %s", alloc.ID.Short(), f.nodeName(oldest.node), cmp.Or(oldest.Text, "no task listens there"))
+	p.Detail = fmt.Sprintf("%s on node %s: %s", containerName(alloc), f.nodeName(oldest.node), cmp.Or(oldest.Text, "no task listens there"))
 	p.Remedy = "Set the route's port to the one on which the task listens, or make the task listen on that port at 0.0.0.0"
 	p.Command = "cluster ingress status"
 	return p

@@ -38,7 +38,7 @@ func TestRefusedRouteIsCriticalIfAllBackendsRefuse(t *testing.T) {
 	c.expect()
 
 	refuse(allocs[0].NodeID, allocs[0])
-	partly := c.expect("route-refused warning: Job web refuses the ingress's connections on port 8080, in 1 of 2 allocations")[0]
+	partly := c.expect("route-refused warning: Job web refuses the ingress's connections on port 8080, in 1 of 2 replicas")[0]
 	refuse(allocs[1].NodeID, allocs[1])
 	all := c.expect("route-refused critical: Job web refuses the ingress's connections on port 8080")[0]
 	if all.ID != partly.ID || all.JobID != "web" || !strings.HasSuffix(all.Detail, ": it listens on port 3000") {

@@ -65,7 +65,8 @@ type Alloc struct {
 	Started     int64
 	Source      logsearch.Source // without Task and Stream
 	Tasks       []string
-	Logs        []TaskLog `json:"-"`
+	Containers  map[string]string `json:",omitempty"` // Source.Container, by task
+	Logs        []TaskLog         `json:"-"`
 }
 
 // TaskLog is a log of an Alloc.
@@ -86,5 +87,6 @@ func (a *Alloc) serviceKey() serviceKey {
 func (a *Alloc) SourceOf(task, stream string) *logsearch.Source {
 	source := a.Source
 	source.Task, source.Stream, source.TaskIndex, source.TaskCount = task, stream, slices.Index(a.Tasks, task), len(a.Tasks)
+	source.Container = a.Containers[task]
 	return &source
 }

@@ -296,9 +296,9 @@ func (m *drainMonitor) newMessages() []string {
 			if !seen {
 				continue // it stopped before monitoring started
 			}
-			text = fmt.Sprintf("Alloc %q (%s) has stopped", a.ID.Short(), a.Name())
+			text = fmt.Sprintf("Alloc %q (%s) has stopped", a.ID.Short(), a.ContainerName(""))
 		case a.ServerTerminal():
-			text = fmt.Sprintf("Alloc %q (%s) is draining", a.ID.Short(), a.Name())
+			text = fmt.Sprintf("Alloc %q (%s) is draining", a.ID.Short(), a.ContainerName(""))
 			if next := a.Details().NextAllocation; !next.IsZero() {
 				text += fmt.Sprintf(", replaced by %q", next.Short())
 			}

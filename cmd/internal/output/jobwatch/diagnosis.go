@@ -55,6 +55,9 @@ func Diagnose(c *cli.Context, ctx context.Context, client *api.Client, key clust
 			cause.Checks = describeFailingChecks(c, ctx, client, key, cause.AllocID)
 			if slices.ContainsFunc(cause.Checks, func(text string) bool { return strings.Contains(text, "connection refused") }) {
 				listens := cluster.Remedy{Text: "nothing is listening on that port: make the task listen on the port in its NOMAD_PORT_<label> environment variable and, in a container, not only on 127.0.0.1"}
+				if d.Name != "" {
+					listens.Text = "nothing is listening on that port: correct the port of the health check, or make the container listen on it, and not only on 127.0.0.1"
+				}
 				cause.Remedies = append([]cluster.Remedy{listens}, cause.Remedies...)
 			}
 		}
@@ -79,7 +82,9 @@ func Diagnose(c *cli.Context, ctx context.Context, client *api.Client, key clust
 // markLogUnavailable removes the cause's references to a log that was garbage collected.
 func markLogUnavailable(cause *cluster.Cause) {
 	cause.Logged = false
-	cause.Remedies = slices.DeleteFunc(slices.Clone(cause.Remedies), func(r cluster.Remedy) bool { return strings.HasPrefix(r.Command, "cluster alloc logs ") })
+	cause.Remedies = slices.DeleteFunc(slices.Clone(cause.Remedies), func(r cluster.Remedy) bool {
+		return strings.HasPrefix(r.Command, "cluster alloc logs ") || strings.HasPrefix(r.Command, "cluster logs ")
+	})
 	cause.Details = append(slices.Clip(cause.Details), "its node has no logs of it: it wrote nothing, or they were deleted (`log_retention`)")
 }
 
@@ -163,41 +168,55 @@ func PrintDiagnosis(o *cli.Output, d *cluster.Diagnosis, verbose bool) {
 	}
 	color := map[cluster.Condition]string{cluster.ConditionHealthy: "32", cluster.ConditionChanging: "33", cluster.ConditionUnhealthy: "31"}[d.Condition]
 	o.Line("%s%s", o.Paint(color, termfmt.Printable(d.Text)), since)
-	for i := range d.Causes {
+	var shown []cluster.Remedy
+	for i, cause := range d.Causes {
 		if i == maxShownCauses {
 			o.Line("\nand %d more: use -json to see all causes", len(d.Causes)-i)
 			break
 		}
-		printCause(o, &d.Causes[i], i > 0, verbose)
+		cause.Remedies = slices.DeleteFunc(slices.Clone(cause.Remedies), func(r cluster.Remedy) bool { return slices.Contains(shown, r) })
+		shown = append(shown, cause.Remedies...)
+		printCause(o, d.Name, &cause, i > 0, verbose)
 	}
 	if len(d.Notes) > 0 {
 		o.Line("")
 	}
 	for _, note := range d.Notes {
-		o.Line("%s", termfmt.Printable(termfmt.Capitalize(note)))
+		o.Line("%s", sentence(d.Name, note))
 	}
 }
 
-func printCause(o *cli.Output, cause *cluster.Cause, additional, verbose bool) {
+// sentence capitalizes a text, unless it starts with a name in the service's project.
+func sentence(service, text string) string {
+	if project, _, found := strings.Cut(service, "/"); !found || !strings.HasPrefix(text, project+"/") {
+		text = termfmt.Capitalize(text)
+	}
+	return termfmt.Printable(text)
+}
+
+// printCause prints a cause. service is the job's name in its project, or "".
+func printCause(o *cli.Output, service string, cause *cluster.Cause, additional, verbose bool) {
 	title := "Cause"
 	if additional {
 		title = "Additional cause"
 	}
 	o.Heading(title + " (" + string(cause.Code) + ")")
-	o.Line("%s", termfmt.Printable(termfmt.Capitalize(cause.Text)))
-	for _, text := range slices.Concat(cause.Checks, cause.Details) {
-		o.Line("%s", termfmt.Printable(termfmt.Capitalize(text)))
+	for _, text := range slices.Concat([]string{cause.Text}, cause.Checks, cause.Details) {
+		o.Line("%s", sentence(service, text))
 	}
 	var about []string
+	noun, name, logTitle := "allocation", termfmt.ID(cause.AllocID, verbose), fmt.Sprintf("task %q", cause.Task)
+	if service != "" {
+		noun = "container"
+	}
+	if cause.ContainerName != "" {
+		name, logTitle = termfmt.OneLine(cause.ContainerName), cause.ContainerName
+	}
 	if cause.Instances > 1 {
-		about = append(about, fmt.Sprintf("%d allocations", cause.Instances))
+		about, noun = append(about, termfmt.Plural(cause.Instances, noun)), "including"
 	}
 	if !cause.AllocID.IsZero() {
-		label := "allocation"
-		if cause.Instances > 1 {
-			label = "including"
-		}
-		about = append(about, fmt.Sprintf("%s %s on node %s", label, termfmt.ID(cause.AllocID, verbose), cause.NodeName))
+		about = append(about, fmt.Sprintf("%s %s on node %s", noun, name, cause.NodeName))
 	}
 	if cause.Since != 0 {
 		about = append(about, "since "+o.Timestamp(cause.Since))
@@ -206,7 +225,7 @@ func printCause(o *cli.Output, cause *cluster.Cause, additional, verbose bool) {
 		o.Line("%s", o.Faint(termfmt.Capitalize(strings.Join(about, ", "))))
 	}
 	if len(cause.Log) > 0 {
-		o.Heading(fmt.Sprintf("Last log lines of task %q", cause.Task))
+		o.Heading("Last log lines of " + logTitle)
 		o.Line("%s", termfmt.Indent(termfmt.Printable(strings.Join(cause.Log, "\n")), "  "))
 	}
 	if len(cause.Remedies) == 0 {

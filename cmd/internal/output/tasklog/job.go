@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/display"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/text/logmerge"
 	"github.com/cluster/cluster/internal/timeutil"
@@ -44,8 +45,10 @@ type JobStreamer struct {
 	Streams     []Stream
 	Out         *cli.Output
 	Notes       io.Writer
-	Prefix      func(api.AllocListStub) string // of each line; nil selects the allocation's name
+	Prefix      func(api.AllocListStub) string // of each line; nil selects the container's name
 	Selects     func(api.AllocListStub) bool   // nil selects all allocations
+	// LabelWidth and FirstColor align the names and tell them apart, if several jobs are printed.
+	LabelWidth, FirstColor int
 
 	merger   *logmerge.Merger    // set when following; if nil, logs are printed one after another
 	times    *Range              // nil without -since, -until, -grep and -timestamps
@@ -69,11 +72,11 @@ func (s *JobStreamer) selectAllocs(list []api.AllocListStub) []api.AllocListStub
 	}
 	newest := map[string]api.AllocListStub{}
 	for _, a := range list {
-		if old, ok := newest[a.Name]; !ok || old.CreateIndex < a.CreateIndex {
-			newest[a.Name] = a
+		if old, ok := newest[a.Container("")]; !ok || old.CreateIndex < a.CreateIndex {
+			newest[a.Container("")] = a
 		}
 	}
-	list = slices.DeleteFunc(list, func(a api.AllocListStub) bool { return newest[a.Name].ID != a.ID && a.ClientStatus.Terminal() })
+	list = slices.DeleteFunc(list, func(a api.AllocListStub) bool { return newest[a.Container("")].ID != a.ID && a.ClientStatus.Terminal() })
 	lists.Sort(list, func(a, b api.AllocListStub) int { return display.CompareAllocNames(a.Name, b.Name) })
 	return list
 }
@@ -284,7 +287,10 @@ func (s *JobStreamer) label(stub api.AllocListStub, task string, taskCount, numb
 	}
 	label := logmerge.Label(s.Key.ID, stub.Name, task, taskCount)
 	label = strings.TrimPrefix(label, s.Key.ID+"/") // of a launch
-	return s.Out.Paint(LabelColors[number%len(LabelColors)], label) + " | "
+	if stub.ContainerName != "" {
+		label = termfmt.OneLine(stub.Container(task))
+	}
+	return s.Out.Paint(LabelColors[(s.FirstColor+number)%len(LabelColors)], termfmt.Pad(label, s.LabelWidth)) + " | "
 }
 
 // read prints the selected streams of all selected tasks of one allocation.

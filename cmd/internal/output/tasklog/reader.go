@@ -168,7 +168,7 @@ func (r *Reader) writeFrame(f cluster.FileFrame, w io.Writer) error {
 // warnRotated reports that log rotation deleted files before they were read.
 func (r *Reader) warnRotated(files int) {
 	fmt.Fprintf(r.Notes, "%s, task %q: log rotation removed %s of %s before they could be read: the task's `logs` block sets the retention\n",
-		r.Alloc.Name(), r.Task, termfmt.Plural(files, "file"), r.Stream)
+		r.Alloc.ContainerName(""), r.Task, termfmt.Plural(files, "file"), r.Stream)
 }
 
 var reconnectBackoff = timeutil.Backoff{Min: cli.MinBackoff, Max: cli.MaxBackoff}
@@ -203,7 +203,7 @@ func (r *Reader) follow(ctx context.Context) error {
 		case lost.IsZero():
 			lost = now
 		case now.Sub(lost) > cmp.Or(r.lostNodeTimeout, cli.ReconnectTimeout):
-			fmt.Fprintf(r.Notes, "%s, task %q: the task has exited and its node is unreachable, so the remaining logs are unavailable\n", r.Alloc.Name(), r.Task)
+			fmt.Fprintf(r.Notes, "%s, task %q: the task has exited and its node is unreachable, so the remaining logs are unavailable\n", r.Alloc.ContainerName(""), r.Task)
 			return nil
 		}
 		if !timeutil.Sleep(ctx, pause) {

@@ -232,6 +232,7 @@ func (s JobSet) outputOf(source *api.LogSource) lineOutput {
 	}
 	var stub api.AllocListStub
 	stub.ID, stub.Name, stub.JobID, stub.TaskGroup, stub.NodeID = source.AllocID, source.AllocName, source.Job, source.Group, source.NodeID
+	stub.ContainerName = source.Container
 	for _, l := range streamers {
 		i := slices.IndexFunc(l.Streams, func(stream Stream) bool { return stream.Name == source.Stream })
 		if i >= 0 && (l.Task == "" || l.Task == source.Task) && (l.Selects == nil || l.Selects(stub)) {

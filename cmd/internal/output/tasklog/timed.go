@@ -70,7 +70,7 @@ func (t *timedLog) emitLines(lines []byte, at int64) error {
 			t.last = max(t.last, time.Now().UnixNano())
 		}
 		if !t.warned.Swap(true) { // not a sync.Once: emit can block until the other stream has emitted
-			if err := t.emit(logmerge.Chunk{At: t.last, To: t.reader.Notes, Lines: untimedWarning(t.reader.Alloc.Name(), t.reader.Task)}); err != nil {
+			if err := t.emit(logmerge.Chunk{At: t.last, To: t.reader.Notes, Lines: untimedWarning(t.reader.Alloc.ContainerName(""), t.reader.Task)}); err != nil {
 				return err
 			}
 		}

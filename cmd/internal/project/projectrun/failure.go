@@ -140,12 +140,10 @@ func (r *run) diagnose(ctx context.Context, failed *deploy.StartError) string {
 	for _, d := range projectcli.Diagnoses(r.command.WithCtx(ctx), r.client, r.spec.Namespace, failed) {
 		for i := range d.Causes {
 			d.Causes[i].Remedies = slices.DeleteFunc(d.Causes[i].Remedies, func(remedy cluster.Remedy) bool {
-				return strings.HasPrefix(remedy.Command, "cluster job revert") || strings.HasPrefix(remedy.Command, "cluster job eval")
+				return slices.ContainsFunc([]string{"cluster job revert ", "cluster job eval ", "cluster rollback ", "cluster start "},
+					func(command string) bool { return strings.HasPrefix(remedy.Command, command) })
 			})
 			for k, remedy := range d.Causes[i].Remedies {
-				if r.reporter.snapshot().Format == api.FormatJobs { // their jobs have the meta key of Compose projects
-					remedy.Text = strings.ReplaceAll(remedy.Text, "Compose file", "job file")
-				}
 				d.Causes[i].Remedies[k].Text = reword(remedy.Text)
 			}
 		}

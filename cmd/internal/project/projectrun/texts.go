@@ -148,7 +148,7 @@ var remedies = []struct {
 	{lazy.Regexp("apply (it|its chart) with `cluster kube apply -p (\\S+) --chart ([^`]*)`"), "render $1 with `helm template $2 $3`, and commit the result to a directory of its own"},
 	{lazy.Regexp("apply it with `cluster kube apply -k ([^`]*)`"), "render it with `kustomize build $1`, and commit the result to a directory of its own"},
 	{lazy.Regexp(`add them, or leave the file out`), "add them, or name the manifests in the project's list of files"},
-	{lazy.Regexp(", then run `cluster (?:compose up|kube apply)`"), ", then deploy again"},
+	{lazy.Regexp(", then run `cluster (?:up|compose up|kube apply)`"), ", then deploy again"},
 	{lazy.Regexp(`add -R for subdirectories`), "name that directory in the project's list of files"},
 	{lazy.Regexp(`; or pass --accept-unprotected to deploy without this protection`), ""},
 	{lazy.Regexp(`pass -p \S+, rename`), "rename"},
