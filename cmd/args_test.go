@@ -123,7 +123,7 @@ func TestHelp(t *testing.T) {
 			}
 		}
 	})
-	for _, group := range [][]string{nil, {"help"}, {"job"}, {"job", "-h"}, {"help", "alloc"}, {"-h"}} {
+	for _, group := range [][]string{{"help", "-all"}, {"job"}, {"job", "-h"}, {"help", "alloc"}, {"--all", "-h"}} {
 		if out, status := s.Run(group...); status != 0 || !strings.Contains(out, "Commands\n") {
 			t.Errorf("%v: status %d, want 0 and a command list:\n%s", group, status, out)
 		}

@@ -45,13 +45,14 @@ var composeFiles = jobcmd.Compose{Run: composecmd.RunFile, Plan: composecmd.Plan
 
 // statusViews lets `cluster status` print each object as its own command group does.
 var statusViews = statuscmd.Views{
-	Jobs:       jobcmd.List,
-	Job:        jobcmd.Show,
-	Allocation: statuscmd.ByID(resolve.AllocID, alloccmd.Show),
-	Node:       statuscmd.ByID(resolve.NodeID, nodecmd.Show),
-	Evaluation: statuscmd.ByID(resolve.EvalID, evalcmd.Show),
-	Deployment: statuscmd.ByID(resolve.DeploymentID, deploymentcmd.Show),
-	Volume:     statuscmd.ByID(resolve.VolumeID, volumecmd.Show),
+	Jobs:        jobcmd.List,
+	Job:         jobcmd.Show,
+	Application: projectcmd.Show,
+	Allocation:  statuscmd.ByID(resolve.AllocID, alloccmd.Show),
+	Node:        statuscmd.ByID(resolve.NodeID, nodecmd.Show),
+	Evaluation:  statuscmd.ByID(resolve.EvalID, evalcmd.Show),
+	Deployment:  statuscmd.ByID(resolve.DeploymentID, deploymentcmd.Show),
+	Volume:      statuscmd.ByID(resolve.VolumeID, volumecmd.Show),
 }
 
 // commandTree returns the commands for the command line args, which the agent passes on. These are
@@ -67,13 +68,16 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 	if len(args) > 0 && cli.FindCommand(daemons, args[0]) != nil {
 		return daemons
 	}
-	return slices.Concat(daemons, []*cli.Command{
+	compose, kube := composecmd.Command(app), kubecmd.Command(app)
+	everyday := projectcmd.Everyday(app, projectcmd.Others{Stop: jobcmd.StopSpec(), Logs: alloccmd.LogsSpec(), Exec: alloccmd.ExecSpec(),
+		ComposeUp: cli.FindCommand(compose.Subcommands, "up"), KubeApply: cli.FindCommand(kube.Subcommands, "apply")})
+	return slices.Concat(daemons, everyday, []*cli.Command{
 		setupcmd.Init(app),
 		jobcmd.Command(app, composeFiles, deploymentcmd.JobPromote(app)),
 		alloccmd.Command(app),
 		nodecmd.Command(app, setupcmd.NodeAdd(app), operatorcmd.NodeRepair(app)),
-		composecmd.Command(app),
-		kubecmd.Command(app),
+		compose,
+		kube,
 		projectcmd.Command(app, projectrun.Command(app)),
 		alloccmd.PortForward(app),
 		statuscmd.Events(app),
@@ -117,8 +121,39 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 	}, shortcutCommands(app))
 }
 
-// commandGroups sorts the visible top-level commands by purpose, for `cluster -h` and the reference.
+// overview is the first help screen. It must fit 30 lines.
+const overview = `Run applications on your own hosts.
+
+  cluster init root@HOST   set up the first host; try it locally with: cluster agent -dev
+  cluster up               deploy the files in this directory
+
+Applications (NAME is PROJECT or PROJECT/SERVICE; default: this directory's)
+  up [PATH|GIT-URL]        deploy Compose files, manifests or job files
+  ps [NAME]                show what runs where, and its URLs
+  logs [NAME]              print the output, also of earlier containers
+  exec NAME COMMAND        run a command in a container
+  why [NAME]               explain what is wrong, or with -since, what was
+  restart, stop, start     control services
+  rollback [NAME]          return to the previous deployment
+  down [NAME]              remove an application, and keep its data
+
+Cluster
+  status                   show health, and what a node's loss would stop
+  node                     add, maintain and remove hosts
+  ingress                  serve domains with HTTPS
+  backup                   schedule, test and restore backups
+  notify                   send alerts
+  access, login            add people, and work from another machine
+  upgrade                  upgrade all nodes
+  ui                       open the web UI
+
+Familiar syntax: cluster compose, cluster kube, cluster job
+Help on a command: cluster COMMAND -h
+All commands: cluster help -all`
+
+// commandGroups sorts the visible top-level commands by purpose, for `cluster help -all` and the reference.
 var commandGroups = []cli.CommandGroup{
+	{Title: "Application Commands", Names: []string{"up", "ps", "logs", "exec", "why", "restart", "stop", "start", "rollback", "down"}},
 	{Title: "Workload Commands", Names: []string{"job", "compose", "kube", "project", "alloc", "deployment", "eval", "wait"}},
 	{Title: "Data Commands", Names: []string{"var", "volume", "storage", "backup", "image", "registry", "prune"}},
 	{Title: "Networking Commands", Names: []string{"service", "ingress", "port-forward"}},

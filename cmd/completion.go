@@ -3,6 +3,7 @@
 package cmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/commands/composecmd"
 	"github.com/cluster/cluster/cmd/internal/grants"
+	"github.com/cluster/cluster/cmd/internal/project/target"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -124,6 +126,10 @@ func completions(c *cli.Context, words []string) []string {
 		if command := path[1]; strings.Contains(command.ArgsUsage, "SERVICE") && takesResourceName(command, arguments) {
 			list = composecmd.ServiceNames(c, values)
 		}
+	case len(path) == 1 && cli.FindFlag(path[0].Flags, "project") != nil:
+		if path[0].Name != "up" && takesResourceName(path[0], arguments) { // the shell completes paths
+			list = completeNames(c, values)
+		}
 	case len(path) > 0 && takesResourceName(path[len(path)-1], arguments):
 		noun := path[0].Name
 		if noun == "acl" || len(path) > 2 && path[1].Name == "claim" {
@@ -162,7 +168,7 @@ func flagResourceKind(f cli.Flag) string {
 	if strings.Contains(described.GetUsage(), "storage `CLASS`") {
 		return "storage"
 	}
-	for _, noun := range []string{"node", "job", "namespace"} {
+	for _, noun := range []string{"node", "job", "namespace", "project"} {
 		if strings.Contains(described.GetUsage(), "`"+strings.ToUpper(noun)+"`") {
 			return noun
 		}
@@ -197,12 +203,17 @@ func completeResources(c *cli.Context, kind, prefix string) []string {
 	switch kind {
 	case "wait":
 		list = completeWaitTargets(c, prefix)
-	case "job", "stop", "inspect":
+	case "project":
+		projects, _, _ := client.Projects(ctx, api.Query{})
+		for _, p := range projects {
+			list = append(list, p.Name)
+		}
+	case "job", "inspect":
 		jobs, _, _ := client.Jobs(ctx, api.Query{Prefix: prefix})
 		for _, j := range jobs {
 			list = append(list, j.ID)
 		}
-	case "alloc", "logs", "alloc-status":
+	case "alloc", "alloc-status":
 		allocs, _, _ := client.Allocations(ctx, q)
 		for _, a := range allocs {
 			list = append(list, a.ID.Short())
@@ -286,6 +297,18 @@ func completeResources(c *cli.Context, kind, prefix string) []string {
 		}
 	}
 	return list
+}
+
+// completeNames returns the names that the everyday commands take. flags has the values on the command
+// line, by the flags' first names.
+func completeNames(c *cli.Context, flags map[string][]string) []string {
+	client, err := c.Client()
+	if err != nil {
+		return nil
+	}
+	ctx, stop := context.WithTimeout(c.Ctx(), completionTimeout)
+	defer stop()
+	return target.Completions(c.WithCtx(ctx), client, cmp.Or(flags["namespace"]...), cmp.Or(flags["project"]...))
 }
 
 // completeWaitTargets returns the shell completions for `cluster wait`.

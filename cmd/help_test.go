@@ -27,11 +27,35 @@ func TestEveryCommandIsInOneGroup(t *testing.T) {
 			t.Errorf("`cluster %s` is in %d groups of commandGroups, want 1", c.Name, groups[c.Name])
 		}
 	}
-	help, _ := s.Run("-h")
+	help, _ := s.Run("help", "-all")
 	for _, group := range commandGroups {
 		section := "\n" + group.Title + "\n  " + strings.Join(group.Names, "[ ,].*\n  ") + "[ ,].*\n\n"
 		if !regexp.MustCompile(section).MatchString(help) {
-			t.Errorf("`cluster -h` does not list %q under %q:\n%s", group.Names, group.Title, help)
+			t.Errorf("`cluster help -all` does not list %q under %q:\n%s", group.Names, group.Title, help)
+		}
+	}
+}
+
+func TestFirstHelpScreenIsShort(t *testing.T) {
+	s := newSession(t)
+	commands := s.App(io.Discard, io.Discard).Commands()
+	for _, args := range [][]string{nil, {"help"}, {"-h"}, {"--help"}} {
+		help, status := s.Run(args...)
+		if lines := strings.Count(help, "\n"); status != exitcode.OK || lines > 30 || !strings.Contains(help, "cluster help -all") {
+			t.Errorf("%v: status %d and %d lines, want 0, at most 30 and the way to all commands:\n%s", args, status, lines, help)
+		}
+	}
+	listed := map[string]bool{}
+	for _, entry := range regexp.MustCompile(`(?m)^  (?:cluster )?((?:[a-z]+, )*[a-z]+)`).FindAllStringSubmatch(overview, -1) {
+		for name := range strings.SplitSeq(entry[1], ", ") {
+			if listed[name] = true; cli.FindCommand(commands, name) == nil {
+				t.Errorf("the first screen lists %q, which is not a command", name)
+			}
+		}
+	}
+	for _, name := range commandGroups[0].Names {
+		if !listed[name] {
+			t.Errorf("the first screen lacks `cluster %s`", name)
 		}
 	}
 }
@@ -39,7 +63,7 @@ func TestEveryCommandIsInOneGroup(t *testing.T) {
 func TestUnknownCommandSuggestsEquivalent(t *testing.T) {
 	s := newSession(t)
 	for input, want := range map[string]string{
-		"rollback web":          "job revert JOB VERSION",
+		"revert web":            "rollback NAME",
 		"job rollback web 3":    "job revert JOB VERSION",
 		"secret":                "var",
 		"secrets list":          "var",

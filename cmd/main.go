@@ -46,6 +46,7 @@ func Main(b Build) {
 		Now:      time.Now,
 		Terminal: terminalSizeFunc(os.Stdout),
 		Groups:   commandGroups,
+		Overview: overview,
 		Tree:     func(app *cli.App, args []string) []*cli.Command { return commandTree(app, args, agent.Run) },
 	}
 	start := time.Now()

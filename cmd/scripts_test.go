@@ -31,7 +31,7 @@ func testTree(app *cli.App, args []string) []*cli.Command {
 // several command groups.
 func newSession(t testing.TB) *clitest.Session {
 	s := clitest.NewSession(t)
-	s.Version, s.Tree, s.Groups = devVersion, testTree, commandGroups
+	s.Version, s.Tree, s.Groups, s.Overview = devVersion, testTree, commandGroups, overview
 	return s
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/internal/testhost"
 )
 
-// hiddenShortcuts are the top-level commands that no help page lists.
+// hiddenShortcuts are the top-level commands that the help of a release does not list.
 var hiddenShortcuts = []string{
 	"run", "plan", "stop", "inspect", "validate", "logs", "exec",
 	"alloc-status", "node-status", "node-drain", "eval-status", "server-members",
@@ -81,6 +81,9 @@ var (
 
 func readHelp(e *testEnv, command string) (helpPage, error) {
 	stdout, stderr, err := e.run(append(strings.Fields(command)[1:], "-h")...)
+	if err == nil && command == "cluster" && strings.Contains(stdout, "cluster help -all") { // the first screen has only some
+		stdout, stderr, err = e.run("help", "-all")
+	}
 	if err != nil {
 		return "", fmt.Errorf("%s -h: %w: %s", command, err, strings.TrimSpace(stderr))
 	}

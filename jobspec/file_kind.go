@@ -123,8 +123,8 @@ func kindOfHCL(all []string) string {
 // wrongKindAdvice says what to do with each kind of file that was passed as a job file.
 var wrongKindAdvice = map[string]string{
 	KindAgent:      "pass it to `cluster agent -config`",
-	KindCompose:    "deploy it with `cluster compose up`, or write job files with `cluster compose convert`",
-	KindKubernetes: "convert each Deployment to a job with a \"docker\" task; `cluster job init` writes an example",
+	KindCompose:    "deploy it with `cluster up`, or write job files with `cluster compose convert`",
+	KindKubernetes: "deploy it with `cluster up`, or write job files with `cluster kube convert`",
 	KindDockerfile: "build the image and reference it in a job; `cluster job init` writes an example",
 	KindPage:       "use the URL of the raw file",
 	KindScript:     "run it from a task in a job; `cluster job init` writes an example",

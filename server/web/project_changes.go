@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
@@ -154,8 +155,7 @@ func (h *projectHandler) hasKubeJobs(r *request, engine *deploy.Engine) bool {
 
 func (h *projectHandler) stopProject(r *request) (any, error) {
 	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
-		// A job that has completed would run again when the project starts.
-		ids := h.selectJobs(r, engine, func(j *cluster.Job) bool { return !j.Stop && (j.Status != cluster.JobStatusDead || !j.IsBatch()) })
+		ids := h.selectJobs(r, engine, project.IsStoppable)
 		c.Jobs = append(c.Jobs, ids...)
 		return engine.Stop(r.Context(), ids)
 	})

@@ -24,7 +24,9 @@ type App struct {
 	// Tree builds the top-level commands for a command line. Flags keep their parsed values, so each
 	// run needs new commands.
 	Tree   func(app *App, args []string) []*Command
-	Groups []CommandGroup // the headings of the top-level help
+	Groups []CommandGroup // the headings of `cluster help -all`
+	// Overview is the first help screen. If it is "", that lists all commands.
+	Overview string
 
 	Stdin  io.Reader
 	Stdout io.Writer
@@ -50,6 +52,10 @@ func (app *App) Run(ctx context.Context, args []string) int {
 	if err != nil {
 		out.PrintError(err)
 		return line.errorStatus()
+	}
+	if line.Help && len(line.Path) == 0 && !line.All && app.Overview != "" {
+		out.Text(app.Overview)
+		return exitcode.OK
 	}
 	if line.Help {
 		out.help(root, app.Groups, line)
@@ -99,8 +105,8 @@ func (l CommandLine) errorStatus() int {
 func (app *App) Root(args []string) *urfave.App {
 	return &urfave.App{
 		Name:                      "cluster",
-		Usage:                     "deploy and manage jobs on a cluster",
-		Description:               "To try it locally, start the agent in one terminal and run the other commands in a second:\n\n  cluster agent -dev\n  cluster job init\n  cluster job run example.nomad.hcl",
+		Usage:                     "run applications on your own hosts",
+		Description:               "To try it locally, start the agent in one terminal and run the other commands in a second:\n\n  cluster agent -dev\n  cluster job init\n  cluster up",
 		Commands:                  app.Tree(app, args),
 		Reader:                    app.Stdin,
 		Writer:                    app.Stdout,

@@ -16,6 +16,7 @@ type CommandLine struct {
 	Path []*Command // from the top-level command to the selected one; empty if none
 	Argv []string   // names, flags, "--", arguments
 	Help bool       // -h was given, or no runnable command was named
+	All  bool       // the top-level help lists all commands
 }
 
 // ParseCommandLine finds the command in args and moves its flags before its arguments. Flags can
@@ -34,6 +35,10 @@ func ParseCommandLine(commands []*Command, args []string) (CommandLine, error) {
 		case len(word) > 1 && word[0] == '-':
 			if isHelpFlag(word) {
 				line.Help = true
+				continue
+			}
+			if len(line.Path) == 0 && strings.TrimLeft(word, "-") == "all" && !slices.ContainsFunc(args, isCommandWord) {
+				line.All = true
 				continue
 			}
 			if grouped := line.groupedFlags(word); grouped != nil {
@@ -117,6 +122,8 @@ func (l CommandLine) groupedFlags(word string) (flags []string) {
 	}
 	return flags
 }
+
+func isCommandWord(word string) bool { return word != "help" && !strings.HasPrefix(word, "-") }
 
 func isHelpFlag(word string) bool {
 	return slices.Contains([]string{"-h", "-help", "--h", "--help"}, word)

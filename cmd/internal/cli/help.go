@@ -34,16 +34,16 @@ func (o *Output) help(app *urfave.App, groups []CommandGroup, l CommandLine) {
 	if len(l.Path) == 0 {
 		width := keyWidth(commandList(commands))
 		for _, group := range groups {
-			o.columns(group.Title, commandList(group.Pick(commands)), width)
+			o.Columns(group.Title, commandList(group.Pick(commands)), width)
 		}
 	} else {
-		o.columns("Commands", commandList(commands), 0)
+		o.Columns("Commands", commandList(commands), 0)
 	}
 	if len(commands) > 0 {
 		o.Line("\nRun `%s COMMAND -h` for more information on a command.", l.Name())
 	}
-	o.columns("Flags", FlagList(flags, ""), 0)
-	o.columns("General flags", FlagList(flags, generalFlagsCategory), 0)
+	o.Columns("Flags", FlagList(flags, ""), 0)
+	o.Columns("General flags", FlagList(flags, generalFlagsCategory), 0)
 }
 
 // commandList returns the names and summaries of the visible commands.
@@ -84,9 +84,9 @@ func DescribeFlag(f urfave.DocGenerationFlag) Pair {
 	return Pair{names, usage}
 }
 
-// columns prints a heading and an indented list, or nothing if the list is empty. The first column
+// Columns prints a heading and an indented list, or nothing if the list is empty. The first column
 // is at least minWidth wide.
-func (o *Output) columns(title string, list []Pair, minWidth int) {
+func (o *Output) Columns(title string, list []Pair, minWidth int) {
 	if len(list) == 0 {
 		return
 	}

@@ -60,7 +60,12 @@ func (o *Output) Footnotes(lines []string) {
 // the environment or the login selects another one, because the user may not repeat the flags of
 // the current command.
 func (c *Context) JobCommand(verb string, key cluster.JobKey) string {
-	line := "cluster job " + verb
+	return c.NameCommand("job "+verb, key)
+}
+
+// NameCommand is JobCommand for any command that takes a name, such as that of a project.
+func (c *Context) NameCommand(command string, key cluster.JobKey) string {
+	line := "cluster " + command
 	if chosen := cmp.Or(c.App.Getenv("CLUSTER_NAMESPACE"), c.App.Getenv("NOMAD_NAMESPACE"), c.LoginNamespace(), cluster.DefaultNamespace); key.Namespace != chosen {
 		line += " -namespace=" + ShellQuote(key.Namespace)
 	}

@@ -15,17 +15,17 @@ import (
 // Equivalents maps commands that users know from Docker, Compose, Kubernetes or Nomad, and that do
 // not exist here, to the command that does the same. Keys and values omit the leading "cluster".
 var Equivalents = map[string]string{
-	"up": "job run FILE", "deploy": "job run FILE", "apply": "job run FILE",
+	"deploy": "up", "apply": "up",
 	"job deploy": "job run FILE", "job apply": "job run FILE", "job create": "job run FILE", "job update": "job run FILE",
 
-	"down": "job stop -purge JOB", "rm": "job stop -purge JOB", "delete": "job stop -purge JOB",
+	"rm": "down NAME", "delete": "down NAME",
 	"job delete": "job stop -purge JOB", "job rm": "job stop -purge JOB", "job remove": "job stop -purge JOB", "job purge": "job stop -purge JOB",
 
-	"rollback": "job revert JOB VERSION", "revert": "job revert JOB VERSION", "job rollback": "job revert JOB VERSION",
+	"revert": "rollback NAME", "undo": "rollback NAME", "job rollback": "job revert JOB VERSION",
 	"job undo": "job revert JOB VERSION", "deployment rollback": "job revert JOB VERSION",
 	"deployment revert": "job revert JOB VERSION", "deployment undo": "job revert JOB VERSION",
 
-	"ps": "job status", "ls": "job status", "start": "job start JOB", "restart": "job restart JOB", "scale": "job scale JOB COUNT",
+	"ls": "ps", "describe": "why NAME", "scale": "job scale JOB COUNT",
 	"build": "image build -t IMAGE .", "push": "image push IMAGE", "images": "image list", "stats": "top", "audit": "access log",
 
 	"secret": "var", "secrets": "var", "variable": "var", "variables": "var",

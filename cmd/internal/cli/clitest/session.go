@@ -21,9 +21,10 @@ type Session struct {
 	Context context.Context
 
 	// These are passed on to each [cli.App].
-	Version string
-	Tree    func(app *cli.App, args []string) []*cli.Command
-	Groups  []cli.CommandGroup
+	Version  string
+	Tree     func(app *cli.App, args []string) []*cli.Command
+	Groups   []cli.CommandGroup
+	Overview string
 }
 
 // NewSession starts a fake cluster, and returns a session that has the given top-level commands.
@@ -48,7 +49,7 @@ func (s *Session) Run(args ...string) (string, int) {
 // App returns a CLI with the session's current input, environment and terminal.
 func (s *Session) App(stdout, stderr io.Writer) *cli.App {
 	return &cli.App{
-		Version: s.Version, Tree: s.Tree, Groups: s.Groups,
+		Version: s.Version, Tree: s.Tree, Groups: s.Groups, Overview: s.Overview,
 		Stdin: strings.NewReader(s.Stdin), Stdout: stdout, Stderr: stderr,
 		Getenv:   func(name string) string { return s.Env[name] },
 		Now:      func() time.Time { return Now },

@@ -89,7 +89,7 @@ func ID(c *cli.Context, noun, input string, titles []string, list func(prefix st
 // AllocID resolves an allocation ID prefix. If the input is a job ID, the error suggests the
 // right command.
 func AllocID(c *cli.Context, client *api.Client, input string) (cluster.ID, error) {
-	id, err := resolveAllocPrefix(c, client, input)
+	id, err := AllocPrefix(c, client, input)
 	if code := cluster.CodeOf(err); code != cluster.CodeInvalid && code != cluster.CodeNotFound {
 		return id, err
 	}
@@ -124,7 +124,8 @@ func commandLineWithJobFlag(c *cli.Context) string {
 	return strings.Join(words, " ")
 }
 
-func resolveAllocPrefix(c *cli.Context, client *api.Client, input string) (cluster.ID, error) {
+// AllocPrefix is AllocID without suggestions.
+func AllocPrefix(c *cli.Context, client *api.Client, input string) (cluster.ID, error) {
 	return ID(c, "allocation", input, []string{"ID", "Job ID", "Task Group", "Node ID", "Status"}, func(prefix string) ([]PrefixMatch, error) {
 		list, _, err := client.Allocations(c.Ctx(), api.Query{Prefix: prefix, Namespace: LookupNamespace(c)})
 		found := make([]PrefixMatch, len(list))

@@ -7,8 +7,8 @@ import "github.com/cluster/cluster/cmd/internal/cli"
 func Command(app *cli.App) *cli.Command {
 	return cli.ParentCommand("alloc", "inspect allocations, read their logs and run commands in them",
 		allocStatus(app, "status"),
-		allocLogs(app, "logs"),
-		allocExec(app, "exec"),
+		app.NewCommand(LogsSpec()),
+		app.NewCommand(ExecSpec()),
 		allocFS(app),
 		allocSignal(app),
 		allocChecks(app),
@@ -19,5 +19,5 @@ func Command(app *cli.App) *cli.Command {
 
 // Shortcuts returns the commands that are also available at the top level.
 func Shortcuts(app *cli.App) []*cli.Command {
-	return []*cli.Command{allocLogs(app, "logs"), allocExec(app, "exec"), allocStatus(app, "alloc-status")}
+	return []*cli.Command{allocStatus(app, "alloc-status")}
 }

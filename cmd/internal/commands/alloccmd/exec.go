@@ -8,9 +8,10 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func allocExec(app *cli.App, name string) *cli.Command {
-	return app.NewCommand(cli.Spec{
-		Name: name, Short: "run a command in a running task", Args: "ID " + cli.TrailingCommandArgs, MinArgs: 2, MaxArgs: -1,
+// ExecSpec defines `cluster alloc exec`.
+func ExecSpec() cli.Spec {
+	return cli.Spec{
+		Name: "exec", Short: "run a command in a running task", Args: "ID " + cli.TrailingCommandArgs, MinArgs: 2, MaxArgs: -1,
 		Long: "The command runs as the task's user, in the task's directory and container, with its environment\n" +
 			"and resource limits. The exit status is that of the command. If you disconnect or the connection\n" +
 			"breaks, the command and all its child processes are killed. In a terminal, type ~. at the start\n" +
@@ -28,5 +29,5 @@ func allocExec(app *cli.App, name string) *cli.Command {
 			}
 			return taskexec.Interactive(c, client, api.Exec{Alloc: id, Task: c.String("task"), User: c.String("user"), Command: c.Args().Tail()}, api.Query{})
 		},
-	})
+	}
 }

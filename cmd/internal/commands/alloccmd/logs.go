@@ -20,9 +20,10 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func allocLogs(app *cli.App, name string) *cli.Command {
-	return app.NewCommand(cli.Spec{
-		Name: name, Short: "print a task's logs", Args: "ID [TASK]", MaxArgs: 2,
+// LogsSpec defines `cluster alloc logs`.
+func LogsSpec() cli.Spec {
+	return cli.Spec{
+		Name: "logs", Short: "print a task's logs", Args: "ID [TASK]", MaxArgs: 2,
 		Long: "Prints standard output by default. With only -f, it follows both streams and writes each to the\n" +
 			"matching local stream. If the agent is briefly unavailable, following resumes at the same\n" +
 			"position. For an allocation that the servers no longer list, use `cluster job logs -alloc`.\n\n" +
@@ -40,7 +41,7 @@ func allocLogs(app *cli.App, name string) *cli.Command {
 			&cli.StringFlag{Name: "job", Usage: "use a running allocation of job `ID`"},
 		}, tasklog.TimeFlags()...),
 		RunWithClient: printLogs,
-	})
+	}
 }
 
 func printLogs(c *cli.Context, client *api.Client) error {

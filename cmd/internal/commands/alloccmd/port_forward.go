@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/project/target"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -31,18 +33,18 @@ const (
 func PortForward(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "port-forward", Short: "forward local ports to a private service", Args: "SERVICE [LOCAL:]PORT…", MinArgs: 2, MaxArgs: -1,
-		Long: "SERVICE is a service, or else a job, or else an alias in a named network, such as a Compose\n" +
-			"service. PORT is the TCP port that the task listens on, or a port label. LOCAL defaults to the\n" +
-			"same number; \":PORT\" or a label chooses a free one.\n\n" +
+		Long: "SERVICE is a registered service, or else a job, an alias in a named network, PROJECT/SERVICE or a\n" +
+			"container such as shop/web-2. PORT is the TCP port that the task listens on, or a port label. LOCAL\n" +
+			"defaults to the same number; \":PORT\" or a label chooses a free one.\n\n" +
 			"Each connection goes through the API to a healthy allocation, so forwarding survives updates. An\n" +
 			"allocation on the host network offers only the ports that its job declares. The command needs\n" +
 			"the capability alloc-exec on the job, and runs until you interrupt it.",
-		Example: "cluster port-forward postgres 5432\ncluster port-forward web 8080:80 :metrics\ncluster port-forward -job -group cache shop 6379",
+		Example: "cluster port-forward shop/db 5432\ncluster port-forward web 8080:80 :metrics\ncluster port-forward -job -group cache shop 6379",
 		Flags: []cli.Flag{
 			&cli.StringSliceFlag{Name: "listen", Usage: "listen on the local `IP` address, where anyone who can connect gets your access (repeatable; default: 127.0.0.1 and ::1)"},
 			&cli.BoolFlag{Name: "job", Usage: "SERVICE is a job; its unhealthy allocations are also used if it has no others"},
 			&cli.StringFlag{Name: "group", Usage: "use only the allocations of group `NAME`"},
-			cli.JSONFlag(), cli.TemplateFlag()},
+			target.ProjectFlag(), cli.JSONFlag(), cli.TemplateFlag()},
 		RunWithClient: forwardPorts,
 	})
 }
@@ -147,10 +149,7 @@ func forwardPorts(c *cli.Context, client *api.Client) error {
 	// Stale reads keep forwarding working without a leader.
 	f := &portForwarder{client: client, query: api.Query{Namespace: c.Namespace(cluster.DefaultNamespace), Stale: true}, out: c.Out, quiet: c.WantsStructured()}
 	f.name = api.ForwardName{Name: c.Args().First(), Job: c.Bool("job"), Group: c.String("group")}
-	targets, err := client.ForwardTargets(c.Ctx(), f.name, f.query)
-	if cluster.CodeOf(err) == cluster.CodeNotFound { // the server may lag behind a job that was just registered
-		targets, err = client.ForwardTargets(c.Ctx(), f.name, api.Query{Namespace: f.query.Namespace})
-	}
+	targets, err := f.resolve(c)
 	if err != nil {
 		return err
 	}
@@ -174,6 +173,48 @@ func forwardPorts(c *cli.Context, client *api.Client) error {
 	return nil
 }
 
+// resolve asks the servers for the name, and then tries it as that of a project's service or container.
+func (f *portForwarder) resolve(c *cli.Context) (targets *api.ForwardTargets, err error) {
+	if !c.IsSet("project") {
+		targets, err = f.client.ForwardTargets(c.Ctx(), f.name, f.query)
+		if cluster.CodeOf(err) == cluster.CodeNotFound { // the server may lag behind a job that was just registered
+			targets, err = f.client.ForwardTargets(c.Ctx(), f.name, api.Query{Namespace: f.query.Namespace})
+		}
+		if code := cluster.CodeOf(err); code != cluster.CodeNotFound && code != cluster.CodeInvalid || f.name.Job {
+			return targets, err
+		}
+	}
+	t, nameErr := target.ResolveArgument(c, f.client)
+	if nameErr != nil && !strings.Contains(f.name.Name, "/") {
+		return nil, cmp.Or(err, nameErr)
+	}
+	if nameErr != nil {
+		return nil, nameErr
+	}
+	service, err := t.OnlyService()
+	if err != nil {
+		return nil, err
+	}
+	f.name.Name, f.name.Job, f.query.Namespace, f.target = service.Job.ID, true, t.Namespace, t
+	if t.Container != "" {
+		allocs, err := f.selectedAllocs(c.Ctx())
+		if err == nil && len(allocs) == 0 {
+			err = t.ErrNoContainer(c)
+		}
+		if err != nil {
+			return nil, err
+		}
+		f.name.Group = allocs[0].TaskGroup
+	}
+	return f.client.ForwardTargets(c.Ctx(), f.name, api.Query{Namespace: t.Namespace})
+}
+
+// selectedAllocs returns the allocations of the container that the user has named.
+func (f *portForwarder) selectedAllocs(ctx context.Context) ([]api.AllocListStub, error) {
+	allocs, _, err := f.client.JobAllocations(ctx, f.name.Name, false, f.query)
+	return slices.DeleteFunc(allocs, func(a api.AllocListStub) bool { return !f.target.Selects(a) }), err
+}
+
 func printForwardedPorts(c *cli.Context, f *portForwarder, ports []forwardedPort, addresses []netip.Addr, targets *api.ForwardTargets) error {
 	for _, address := range addresses {
 		if !address.IsLoopback() {
@@ -181,7 +222,7 @@ func printForwardedPorts(c *cli.Context, f *portForwarder, ports []forwardedPort
 		}
 	}
 	if len(targets.Allocations) == 0 {
-		c.Out.Warn("%s has no healthy allocation yet: each connection waits up to %s for one", f.subject(), forwardWait)
+		c.Out.Warn("%s has no healthy container yet: each connection waits up to %s for one", f.subject(), forwardWait)
 	}
 	if c.WantsStructured() {
 		return c.PrintStructured(ports)
@@ -196,6 +237,7 @@ func printForwardedPorts(c *cli.Context, f *portForwarder, ports []forwardedPort
 type portForwarder struct {
 	client *api.Client
 	name   api.ForwardName
+	target *target.Target // nil if the servers have resolved the name
 	query  api.Query
 	quiet  bool // standard output is for -json
 
@@ -205,6 +247,9 @@ type portForwarder struct {
 }
 
 func (f *portForwarder) subject() string {
+	if f.target != nil {
+		return f.target.Name
+	}
 	if f.name.Job {
 		return fmt.Sprintf("job %q", f.name.Name)
 	}
@@ -263,17 +308,24 @@ func (f *portForwarder) dial(ctx context.Context, port string) (*api.ForwardedCo
 func (f *portForwarder) dialOnce(ctx context.Context, port string) (conn *api.ForwardedConn, retry bool, err error) {
 	listCtx, cancel := context.WithTimeout(ctx, forwardDialTimeout)
 	targets, err := f.client.ForwardTargets(listCtx, f.name, f.query)
+	if err == nil && f.target != nil && f.target.Container != "" {
+		var allocs []api.AllocListStub
+		allocs, err = f.selectedAllocs(listCtx)
+		targets.Allocations = slices.DeleteFunc(targets.Allocations, func(id cluster.ID) bool {
+			return !slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return a.ID == id })
+		})
+	}
 	cancel()
 	if err != nil {
 		return nil, cluster.CodeOf(err) == cluster.CodeUnavailable, err
 	}
-	retry, err = true, fmt.Errorf("%s has no healthy allocation: `cluster job why JOB` shows the cause", f.subject())
+	retry, err = true, fmt.Errorf("%s has no healthy container: `cluster why NAME` shows the cause", f.subject())
 	for _, id := range targets.Allocations {
 		dialCtx, cancel := context.WithTimeoutCause(ctx, forwardDialTimeout, cluster.Errorf(cluster.CodeUnavailable, "connect to allocation %s: timed out", id.Short()))
 		conn, dialErr := f.client.DialAllocation(dialCtx, id, port, api.Query{Namespace: f.query.Namespace})
 		cancel()
 		if dialErr == nil {
-			f.announce(id)
+			f.announce(ctx, id)
 			return conn, false, nil
 		}
 		if code := cluster.CodeOf(dialErr); retry { // keep the first lasting error
@@ -284,11 +336,19 @@ func (f *portForwarder) dialOnce(ctx context.Context, port string) (conn *api.Fo
 }
 
 // announce reports a change of allocation.
-func (f *portForwarder) announce(id cluster.ID) {
+func (f *portForwarder) announce(ctx context.Context, id cluster.ID) {
+	f.mu.Lock()
+	changed := id != f.current
+	f.current = id
+	f.mu.Unlock()
+	if !changed || f.quiet {
+		return
+	}
+	name := "allocation " + id.Short()
+	if a, _, err := f.client.Allocation(ctx, id, f.query); err == nil && a.Job.ProjectName() != "" {
+		name = a.ContainerName("") + " on " + a.NodeName
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if id != f.current && !f.quiet {
-		f.out.Line("Connected to allocation %s", id.Short())
-	}
-	f.current = id
+	f.out.Line("Connected to %s", name)
 }

@@ -10,7 +10,7 @@ func Command(app *cli.App, compose Compose, promote *cli.Command) *cli.Command {
 		jobPlan(app, "plan", compose),
 		jobStatus(app, "status"),
 		jobWhy(app),
-		jobStop(app, "stop"),
+		app.NewCommand(StopSpec()),
 		jobStart(app),
 		jobInspect(app, "inspect"),
 		jobValidate(app, "validate", compose),
@@ -43,7 +43,6 @@ func Shortcuts(app *cli.App, compose Compose) []*cli.Command {
 	return []*cli.Command{
 		jobRun(app, "run", compose),
 		jobPlan(app, "plan", compose),
-		jobStop(app, "stop"),
 		jobInspect(app, "inspect"),
 		jobValidate(app, "validate", compose),
 	}

@@ -17,9 +17,10 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func jobStop(app *cli.App, name string) *cli.Command {
-	return app.NewCommand(cli.Spec{
-		Name: name, Short: "stop jobs and wait for their allocations to exit", Args: "ID…", MinArgs: 1, MaxArgs: -1,
+// StopSpec defines `cluster job stop`.
+func StopSpec() cli.Spec {
+	return cli.Spec{
+		Name: "stop", Short: "stop jobs and wait for their allocations to exit", Args: "ID…", MinArgs: 1, MaxArgs: -1,
 		Long: "An ID prefix requires confirmation. Without a terminal, use the full ID or -yes. Interrupting\n" +
 			"the command only stops the monitoring; the job still stops. `cluster job start` starts a stopped\n" +
 			"job again.",
@@ -32,7 +33,7 @@ func jobStop(app *cli.App, name string) *cli.Command {
 			cli.NoShutdownDelayFlag(),
 			&cli.BoolFlag{Name: "global", Usage: "stop the job in all regions (no effect: there is only one region)"}},
 		RunWithClient: stopJobs,
-	})
+	}
 }
 
 // stopJobs stops the jobs in the arguments. If any is not found, none is stopped.

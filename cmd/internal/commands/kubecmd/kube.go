@@ -15,12 +15,12 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/cmd/internal/project/projectfiles"
 	"github.com/cluster/cluster/internal/policy/labelselector"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/internal/project/kube/manifest"
-	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // Command returns `cluster kube`.
@@ -216,7 +216,7 @@ func (s *session) request() (r kubedeploy.Request, err error) {
 	}
 	r.Objects, r.Problems = kube.Load(documents, namespace, s.IsSet("namespace") && s.String("chart") == "") // as in Helm
 	r.MergeOptions = kube.MergeOptions{Project: s.String("project"), OwnProject: s.String("project") != "", Origin: s.origin(), Accept: s.Bool(kube.AcceptFlag)}
-	if r.Project = cmp.Or(r.Project, defaultProject(r.Origin, documents)); !projectName().MatchString(r.Project) {
+	if r.Project = cmp.Or(r.Project, defaultProject(r.Origin, documents)); !projectfiles.IsName(r.Project) {
 		return r, fmt.Errorf("read flag --project %q: use up to 53 lowercase letters, digits, dashes and underscores", cli.TruncateInput(r.Project))
 	}
 	classes := map[string]string{}
@@ -248,12 +248,6 @@ func (s *session) origin() string {
 	return ""
 }
 
-var (
-	projectName    = lazy.Regexp(`^[a-z0-9][-_a-z0-9]{0,52}$`)
-	notInName      = lazy.Regexp(`[^-_a-z0-9]+`)
-	genericDirname = lazy.Regexp(`^(k8s|k3s|kube|kubernetes|manifests?|deploy|deployments?|base|yaml)$`)
-)
-
 // defaultProject returns the name of the Helm release, or else that of the closest directory whose name
 // says something.
 func defaultProject(dir string, documents []manifest.Document) string {
@@ -264,13 +258,9 @@ func defaultProject(dir string, documents []manifest.Document) string {
 		}
 	}
 	if name == "" && dir != "" {
-		for genericDirname().MatchString(filepath.Base(dir)) {
-			dir = filepath.Dir(dir)
-		}
-		name = filepath.Base(dir)
+		return projectfiles.NameOfDirectory(dir)
 	}
-	name = strings.Trim(notInName().ReplaceAllString(strings.ToLower(name), "-"), "-_")
-	return cmp.Or(name[:min(len(name), 53)], "default")
+	return projectfiles.CleanName(name)
 }
 
 // parseTargets reads arguments as kubectl does: KIND/NAME…, or KIND[,KIND…] followed by names.

@@ -9,10 +9,12 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -50,7 +52,7 @@ func (s *session) printChange(change *api.ProjectChange, err error, verb, none s
 	if len(change.Jobs) == 0 {
 		s.Out.Line("Project %q %s", s.name, none)
 	} else {
-		s.Out.Line("%s %s", verb, termfmt.OneLine(strings.Join(change.Jobs, ", ")))
+		s.Out.Line("%s %s", verb, s.serviceNames(change.Jobs...))
 	}
 	return nil
 }
@@ -83,8 +85,34 @@ func rollbackCommand(app *cli.App) *cli.Command {
 			"It also reverts interpolated and secret values, and prints their names. Kubernetes workloads get their\n" +
 			"earlier manifests, with the current Secrets, claims, Services, routes and policies.\n\n" + exitHelp,
 		Example: "cluster project rollback shop\ncluster project rollback -dry-run shop 3",
-		Flags:   []cli.Flag{&cli.BoolFlag{Name: "dry-run", Usage: "show the jobs that would change, and change nothing"}, detachFlag(), projectcli.YesFlag()},
+		Flags:   rollbackFlags(),
 	}, rollBack)
+}
+
+func rollbackFlags() []cli.Flag {
+	return []cli.Flag{&cli.BoolFlag{Name: "dry-run", Usage: "show what would change, and change nothing"}, detachFlag(), projectcli.YesFlag()}
+}
+
+// serviceNames returns the names of a project's jobs, as one line.
+func (s *session) serviceNames(ids ...string) string {
+	var names []string
+	for _, id := range ids {
+		names = append(names, s.name+"/"+project.ServiceName(s.name, id))
+	}
+	return termfmt.OneLine(strings.Join(names, ", "))
+}
+
+// warnOfStateful names the services whose rollback leaves their data as it is.
+func (s *session) warnOfStateful(names string) {
+	s.Out.Warn("%s may have migrated the data in a volume. If the older version cannot read it, and you have not restored a backup yet, do so: see `cluster backup restore -h`", names)
+}
+
+func (s *session) confirmStateful() error {
+	return projectcli.Ask(s.Context, "Roll back the services, and leave the data as it is now?")
+}
+
+func (s *session) confirmSourceDeletion() error {
+	return projectcli.Ask(s.Context, fmt.Sprintf("Delete the stored source of project %q? The cluster has no other copy.", s.name))
 }
 
 func rollBack(s *session) (err error) {
@@ -102,18 +130,17 @@ func rollBack(s *session) (err error) {
 		return err
 	}
 	for _, id := range slices.Sorted(maps.Keys(plan.Values)) {
-		s.Out.Line("It reverts these values of %s: %s", termfmt.OneLine(id), termfmt.OneLine(strings.Join(plan.Values[id], ", ")))
+		s.Out.Line("It reverts these values of %s: %s", s.serviceNames(id), termfmt.OneLine(strings.Join(plan.Values[id], ", ")))
 	}
 	s.Out.Line("A rollback does not restore data.")
 	if len(plan.Stateful) > 0 {
-		s.Out.Warn("%s may have migrated the data in a volume. If the older version cannot read it, and you have not restored a backup yet, do so: see `cluster volume restore -h`",
-			strings.Join(plan.Stateful, ", "))
+		s.warnOfStateful(s.serviceNames(plan.Stateful...))
 	}
 	if s.Bool("dry-run") {
 		return nil
 	}
 	if len(plan.Stateful) > 0 {
-		if err := projectcli.Ask(s.Context, "Roll back the jobs, and leave the data as it is now?"); err != nil {
+		if err := s.confirmStateful(); err != nil {
 			return err
 		}
 	}
@@ -123,24 +150,27 @@ func rollBack(s *session) (err error) {
 	if s.Out.Line("Rolled back to revision %d", plan.Revision); s.Bool("detach") {
 		return nil
 	}
-	return s.awaitServices(plan.Jobs)
+	if err := s.awaitServices(plan.Jobs); err != nil {
+		return err
+	}
+	return s.printServices()
 }
 
 // awaitServices waits until the jobs are healthy, or one has failed.
 func (s *session) awaitServices(ids []string) error {
+	var running []string
+	engineName := ""
 	for _, id := range ids {
 		job, _, err := s.client.Job(s.Ctx(), id, s.query())
 		if err != nil {
 			return err
 		}
-		if job.Stop || job.IsTemplate() {
-			continue
-		}
-		if err := jobwatch.Monitor(s.Context, s.client, jobwatch.Target{Job: job, Until: jobwatch.UntilPlaced}); err != nil {
-			return err
+		if engineName = job.Meta[project.MetaProject]; !job.Stop && !job.IsTemplate() {
+			running = append(running, id)
 		}
 	}
-	return s.printServices()
+	engine := deploy.New(deploy.Config{Name: engineName, Namespace: s.namespace, Client: s.client, OnEvent: projectcli.NewProgress(s.Context).PrintEvent})
+	return projectcli.Explain(s.Context, s.client, cluster.JobKey{Namespace: s.namespace, ID: s.name}, engine.AwaitRollouts(s.Ctx(), running))
 }
 
 func removeCommand(app *cli.App) *cli.Command {
@@ -158,7 +188,7 @@ func removeCommand(app *cli.App) *cli.Command {
 			return fmt.Errorf("project %q has only jobs, and no settings to remove: add -down to remove the jobs", s.name)
 		}
 		if p.Source == api.SourceUpload {
-			if err := projectcli.Ask(s.Context, fmt.Sprintf("Delete the stored source of project %q? The cluster has no other copy.", s.name)); err != nil {
+			if err := s.confirmSourceDeletion(); err != nil {
 				return err
 			}
 		}

@@ -1,19 +1,19 @@
-// This file implements `cluster project logs`.
+// This file implements `cluster project logs`, whose code `cluster logs` shares.
 
 package projectcmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
-	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/cmd/internal/project/target"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/kube"
-	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -29,54 +29,99 @@ func logsCommand(app *cli.App) *cli.Command {
 	}, printLogs)
 }
 
-func printLogs(s *session) error {
-	times, err := tasklog.RangeFromFlags(s.Context)
+// logRequest is what a logs command prints.
+type logRequest struct {
+	times   *tasklog.Range // may be nil
+	tail    int            // negative means all
+	follow  bool
+	streams []tasklog.Stream
+	// services are those that are printed. With project, which is the name in the logs, a search also
+	// includes the services that were removed.
+	services []target.Service
+	project  string
+	selects  func(api.AllocListStub) bool // may be nil
+}
+
+func bothStreams(c *cli.Context) []tasklog.Stream {
+	return []tasklog.Stream{{Name: "stdout", To: c.App.Stdout}, {Name: "stderr", To: c.App.Stderr}}
+}
+
+func printLogs(s *session) (err error) {
+	r := logRequest{tail: -1, follow: s.Bool("follow"), streams: bothStreams(s.Context)}
+	if r.times, err = tasklog.RangeFromFlags(s.Context); err != nil {
+		return err
+	}
+	cli.ApplyFlag(s.Context, "tail", &r.tail, int(s.Uint("tail")))
+	return s.printLogsOf(s.Args().Tail(), r)
+}
+
+// printLogsOf prints the logs of the named services, or of all. A search also finds those that were removed.
+func (s *session) printLogsOf(names []string, r logRequest) error {
+	services, nameInLogs, err := s.findServices(names, r.times.Searches())
+	if cluster.CodeOf(err) == cluster.CodeNotFound && !r.times.Searches() {
+		return fmt.Errorf("%w; %s", err, searchHint)
+	}
 	if err != nil {
 		return err
 	}
-	tail, names := -1, s.Args().Tail()
-	cli.ApplyFlag(s.Context, "tail", &tail, int(s.Uint("tail")))
-	services, nameInLogs, err := s.findServices(names, times.Searches())
-	if cluster.CodeOf(err) == cluster.CodeNotFound && !times.Searches() {
-		return fmt.Errorf("%w; `-since 24h` searches the logs of removed services", err)
-	}
-	if err != nil {
-		return err
-	}
-	width := 0
 	for _, v := range services {
-		width = max(width, len(v.Name)+len("-1"))
-	}
-	streamer := func(name, job string, color int) *tasklog.JobStreamer {
-		prefix := func(a api.AllocListStub) string {
-			label := termfmt.Pad(fmt.Sprintf("%s-%d", termfmt.OneLine(name), rollout.Number(a)), width)
-			return s.Out.Paint(tasklog.LabelColors[color%len(tasklog.LabelColors)], label) + " | "
+		if v.Drift == api.DriftRemoved && !r.times.Searches() || len(names) > 0 && !slices.Contains(names, v.Name) {
+			continue
 		}
-		return &tasklog.JobStreamer{Client: s.client, Key: cluster.JobKey{Namespace: s.namespace, ID: job}, Tail: tail, Prefix: prefix,
-			Out: s.Out, Notes: s.App.Stderr, Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stderr}}}
-	}
-	var jobs tasklog.JobSet
-	for i, v := range services {
-		if (v.Drift != api.DriftRemoved || times.Searches()) && (len(names) == 0 || slices.Contains(names, v.Name)) {
-			jobs.Jobs = append(jobs.Jobs, streamer(v.Name, v.JobID, i))
+		job, _, err := s.client.Job(s.Ctx(), v.JobID, s.query())
+		if err != nil {
+			job = &cluster.Job{ID: v.JobID}
 		}
+		nameInLogs = cmp.Or(nameInLogs, job.Meta[project.MetaProject]) // manifests have another
+		r.services = append(r.services, target.Service{Name: s.name + "/" + v.Name, Job: job})
 	}
-	if len(jobs.Jobs) == 0 {
+	if len(names) == 0 {
+		r.project = cmp.Or(nameInLogs, s.name)
+	}
+	return s.streamLogs(r)
+}
+
+const searchHint = "`-since 24h` searches the logs of removed services"
+
+func (s *session) streamLogs(r logRequest) error {
+	if len(r.services) == 0 {
 		return fmt.Errorf("project %q has no jobs: see `%s`", s.name, s.command("status"))
 	}
-	if len(names) == 0 && times.Searches() {
-		jobs.Project = cmp.Or(nameInLogs, s.name)
-		if job, _, err := s.client.Job(s.Ctx(), services[0].JobID, s.query()); err == nil && nameInLogs == "" { // manifests have another name
-			jobs.Project = cmp.Or(job.Meta[project.MetaProject], s.name)
-		}
-		jobs.Former = func(job string) *tasklog.JobStreamer {
-			return streamer(project.ServiceName(s.name, job), job, len(services))
+	width := 0
+	for _, v := range r.services {
+		if width = max(width, len(v.Name)+len("-1")); v.Job.IsTemplate() {
+			r.times = r.times.Searching() // only its launches have logs
 		}
 	}
-	if times == nil {
-		times = tasklog.AllTimes()
+	streamer := func(job, task string, color int) *tasklog.JobStreamer {
+		return &tasklog.JobStreamer{Client: s.client, Key: cluster.JobKey{Namespace: s.namespace, ID: job}, Task: task, Tail: r.tail, Selects: r.selects,
+			LabelWidth: width, FirstColor: color, Out: s.Out, Notes: s.App.Stderr, Streams: r.streams}
 	}
-	return tasklog.PrintTimedJobs(s.Context, *times, jobs, s.Bool("follow"))
+	var jobs tasklog.JobSet
+	for i, v := range r.services {
+		jobs.Jobs = append(jobs.Jobs, streamer(v.Job.ID, v.Task, i))
+	}
+	if r.project != "" && r.times.Searches() {
+		jobs.Project = r.project
+		jobs.Former = func(job string) *tasklog.JobStreamer { return streamer(job, "", len(r.services)) }
+	}
+	started, followed := s.App.Now().UnixNano(), map[string]bool{}
+	jobs.Running = func(ctx context.Context) (launches []*tasklog.JobStreamer) {
+		for i, v := range r.services {
+			if !v.Job.IsTemplate() {
+				continue
+			}
+			listed, _, _ := s.client.Jobs(ctx, api.Query{Namespace: s.namespace, Prefix: v.Job.ID + "/"}) // the next call tries again
+			for _, launch := range listed {
+				if launch.ParentID == v.Job.ID && !followed[launch.ID] && (launch.Status != cluster.JobStatusDead || launch.SubmitTime > started) {
+					followed[launch.ID] = true
+					launches = append(launches, streamer(launch.ID, v.Task, i))
+				}
+			}
+		}
+		return launches
+	}
+	return tasklog.PrintTimedJobs(s.Context, *cmp.Or(r.times, tasklog.AllTimes()), jobs, r.follow)
 }
 
 // findServices returns the project's services, which include the named ones. If the project lacks

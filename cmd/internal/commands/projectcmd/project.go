@@ -1,4 +1,5 @@
-// Package projectcmd implements `cluster project`. The servers decide and make the changes.
+// Package projectcmd implements `cluster project`, and the everyday commands such as `cluster up`. The
+// servers and the deployment engine decide and make the changes.
 package projectcmd
 
 import (
@@ -9,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/project/target"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -39,7 +41,7 @@ func newCommand(app *cli.App, spec cli.Spec, run func(*session) error) *cli.Comm
 		case s.name == "" || strings.Contains(s.name, "/"):
 			return fmt.Errorf("invalid project name %q: give a name such as shop as the first argument", cli.TruncateInput(s.name))
 		case s.namespace == cluster.AllNamespaces:
-			return errors.New("select project: a project belongs to one namespace: specify it with -namespace")
+			return target.ErrOneNamespace
 		}
 		if s.client, err = c.Client(); err != nil {
 			return err

@@ -38,13 +38,15 @@ func (s *session) queue(kind api.ProjectRunKind) (*api.ProjectRun, error) {
 	return s.client.CreateProjectRun(s.Ctx(), s.name, api.ProjectRunRequest{Kind: kind, ProjectRunOptions: options}, s.query())
 }
 
+// The exit statuses of `project diff`.
+const diffHasChanges, diffFailed = 1, 2
+
 func diffCommand(app *cli.App) *cli.Command {
 	return newCommand(app, cli.Spec{
 		Name: "diff", Short: "show what a sync would change",
 		Long:    "Reads the newest commit, or the stored source. Secret values are never shown.\n\nExit status: 0 no changes, 1 changes, 2 error.",
 		Example: "cluster project diff shop", Flags: runFlags(),
 	}, func(s *session) error {
-		const hasChanges, failed = 1, 2
 		run, err := s.queue(api.RunDiff)
 		if err == nil {
 			run, err = s.follow(run)
@@ -57,9 +59,9 @@ func diffCommand(app *cli.App) *cli.Command {
 		}
 		switch {
 		case err != nil:
-			return &cli.ExitStatus{Status: failed, Cause: s.ExplainError(explainOldServer(s.Ctx(), s.client, err))}
+			return &cli.ExitStatus{Status: diffFailed, Cause: s.ExplainError(explainOldServer(s.Ctx(), s.client, err))}
 		case run.Changes:
-			return &cli.ExitStatus{Status: hasChanges}
+			return &cli.ExitStatus{Status: diffHasChanges}
 		}
 		return nil
 	})

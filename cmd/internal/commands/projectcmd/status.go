@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/cmd/internal/project/target"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -57,7 +58,7 @@ func listCommand(app *cli.App) *cli.Command {
 			case c.WantsStructured():
 				return c.PrintStructured(all)
 			case len(all) == 0:
-				c.Out.Line("No projects: deploy one with `cluster project add` or `cluster compose up`")
+				c.Out.Line("No projects: deploy one with `cluster up`")
 				return nil
 			}
 			rows := [][]string{{"Name", "Namespace", "Health", "Services", "Source", "Sync", "Commit", "Updates"}}
@@ -87,22 +88,34 @@ func statusCommand(app *cli.App) *cli.Command {
 			}
 			return s.outcome(run)
 		}
-		p, err := s.project()
-		if err != nil {
-			return err
-		}
-		if s.WantsStructured() {
-			return s.PrintStructured(p)
-		}
-		s.Out.Pairs(s.summary(p))
-		s.section("Services", serviceRows(p))
-		s.section("Volumes", s.volumeRows(p))
-		s.section("Image Updates", s.updateRows(p))
-		s.section(uncheckedTitle, uncheckedRows(p))
-		s.section("Recent Runs", s.runRows(p))
-		s.printProblems(p)
-		return nil
+		return s.printStatus()
 	})
+}
+
+// Show is `cluster status` for a project, or for a part of one.
+func Show(c *cli.Context, client *api.Client, t *target.Target) error {
+	if t.IsProject() {
+		return explainOldServer(c.Ctx(), client, newSelection(c, client, t).printStatus())
+	}
+	return printContainers(c, client, t)
+}
+
+func (s *session) printStatus() error {
+	p, err := s.project()
+	if err != nil {
+		return err
+	}
+	if s.WantsStructured() {
+		return s.PrintStructured(p)
+	}
+	s.Out.Pairs(s.summary(p))
+	s.section("Services", serviceRows(p))
+	s.section("Volumes", s.volumeRows(p))
+	s.section("Image Updates", s.updateRows(p))
+	s.section(uncheckedTitle, uncheckedRows(p))
+	s.section("Recent Runs", s.runRows(p))
+	s.printProblems(p)
+	return nil
 }
 
 // section prints a table that has rows besides its head.
@@ -167,12 +180,12 @@ func serviceRows(p *api.Project) [][]string {
 	return rows
 }
 
+// printServices ends a deployment with the containers and URLs.
 func (s *session) printServices() error {
-	p, err := s.project()
-	if err == nil {
-		s.section("Services", serviceRows(p))
+	if p, err := s.project(); err != nil || len(p.Services) == 0 {
+		return err
 	}
-	return err
+	return printSummary(s.Context, s.client, s.namespace, s.name)
 }
 
 func (s *session) volumeRows(p *api.Project) [][]string {

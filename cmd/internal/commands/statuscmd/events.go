@@ -14,6 +14,8 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/cmd/internal/project/target"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -24,17 +26,18 @@ const streamReconnectTimeout = time.Minute
 // Events returns `cluster events`.
 func Events(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "events", Short: "show or stream cluster events", Args: "[job JOB]", MaxArgs: 2,
+		Name: "events", Short: "show or stream cluster events", Args: "[NAME]", MaxArgs: 2,
 		Long: "Servers keep the last few thousand events in memory and lose them on restart. With -f, the\n" +
 			"command streams new events until interrupted, and reconnects if the agent is briefly\n" +
-			"unavailable.",
-		Example: "cluster events\ncluster events -f\ncluster events -f job web\ncluster events -since 1h -topic Node\ncluster events -f -json | jq .Events[].Payload",
+			"unavailable.\n\n" + target.NameHelp,
+		Example: "cluster events\ncluster events -f\ncluster events -f shop\ncluster events -since 1h -topic Node\ncluster events -f -json | jq .Events[].Payload",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "f", Usage: "follow new events"},
 			&cli.StringFlag{Name: "job", Usage: "show only events of `JOB`"},
 			&cli.DurationFlag{Name: "since", Usage: "start `DURATION` ago, such as 10m (default: all retained events, or the last minute with -f)"},
 			&cli.StringSliceFlag{Name: "topic", Usage: "show only events of `TOPIC`, such as Node or Service:NAME (repeatable)"},
 			&cli.BoolFlag{Name: "json", Usage: "print one JSON object per line, in the format of /v1/event/stream"},
+			target.ProjectFlag(),
 		},
 		RunWithClient: showEvents,
 	})
@@ -51,22 +54,14 @@ func showEvents(c *cli.Context, client *api.Client) error {
 			q.Since = time.Minute
 		}
 	}
-	job := c.String("job")
-	if c.NArg() > 0 {
-		if c.NArg() != 2 || c.Args().First() != "job" || job != "" {
-			return errors.New("show events: specify one job, as in `cluster events job web`")
-		}
-		job = c.Args().Get(1)
-	}
-	if c.NArg() > 0 || job != "" {
+	if c.NArg() > 0 || c.String("job") != "" || c.IsSet("project") {
 		if len(q.Topics) > 0 {
-			return errors.New("show events: -job cannot be combined with -topic: use -topic Allocation:JOB")
+			return errors.New("show events: a name or -job cannot be combined with -topic: use -topic Allocation:JOB")
 		}
-		key, err := resolve.Job(c, client, job)
-		if err != nil {
+		var err error
+		if q.Topics, q.Namespace, err = topicsOfName(c, client); err != nil {
 			return err
 		}
-		q.Topics, q.Namespace = []string{"*:" + key.ID}, key.Namespace
 	}
 	t := api.EventFormatter{Namespace: q.Namespace}
 	return followEvents(c.Ctx(), client, q, func(e *api.Events) error {
@@ -85,6 +80,31 @@ func showEvents(c *cli.Context, client *api.Client) error {
 		}
 		return nil
 	})
+}
+
+// topicsOfName returns the topics of NAME, or of the job that -job or `job JOB` names.
+func topicsOfName(c *cli.Context, client *api.Client) (topics []string, namespace string, _ error) {
+	job := c.String("job")
+	if c.NArg() == 2 && c.Args().First() == "job" && job == "" {
+		job = c.Args().Get(1)
+	} else if c.NArg() == 2 || c.NArg() == 1 && job != "" {
+		return nil, "", errors.New("show events: specify one name, as in `cluster events shop`")
+	}
+	if job != "" || c.NArg() == 2 {
+		key, err := resolve.Job(c, client, job)
+		return []string{"*:" + key.ID}, key.Namespace, err
+	}
+	t, err := target.ResolveArgument(c, client)
+	if err != nil {
+		return nil, "", err
+	}
+	if len(t.Services) == 0 {
+		return nil, "", fmt.Errorf("show events: project %q has no services", t.Project)
+	}
+	for _, s := range t.Services {
+		topics = lists.AppendUnique(topics, "*:"+s.Job.ID)
+	}
+	return topics, t.Namespace, nil
 }
 
 // followEvents calls handle once for each batch of events, in order, until the stream ends or

@@ -77,12 +77,17 @@ func TestEventsOfOneJob(t *testing.T) {
 			fmt.Fprint(w, `[{"ID":"web","Namespace":"default"}]`)
 			return
 		}
+		if r.URL.Path == "/v1/job/web" {
+			fmt.Fprint(w, `{"ID":"web","Namespace":"default"}`)
+			return
+		}
 		http.Error(w, "asked for "+r.URL.Query().Get("topic"), http.StatusBadRequest)
 	}))
 	defer server.Close()
 	s := clitest.NewSession(t, Events, Monitor)
 	s.Env["CLUSTER_ADDR"] = server.URL
-	for line, want := range map[string]string{"events job web": "asked for *:web", "events -job web": "asked for *:web", "events web": "`cluster events job web`"} {
+	for line, want := range map[string]string{"events job web": "asked for *:web", "events -job web": "asked for *:web", "events web": "asked for *:web",
+		"events web db": "specify one name"} {
 		if got, _ := s.Run(strings.Fields(line)...); !strings.Contains(got, want) {
 			t.Errorf("%s: %s, want %q", line, got, want)
 		}

@@ -3,14 +3,12 @@
 package statuscmd
 
 import (
-	"strings"
-
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
+	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/incidentlist"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
-	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -43,7 +41,7 @@ func Problems(app *cli.App) *cli.Command {
 			}
 			if !c.WantsStructured() {
 				history.Print(c.Out)
-				printProblems(c, list, len(list.Problems))
+				display.PrintProblems(c.Out, list, len(list.Problems))
 			} else if err := c.PrintStructured(struct {
 				*api.ProblemList
 				History *incidentlist.History `json:",omitempty"`
@@ -71,52 +69,6 @@ func printStatusProblems(c *cli.Context, client *api.Client) {
 	case err != nil:
 		c.Out.Line("Unknown: %v", err)
 	default:
-		printProblems(c, list, maxStatusProblems)
-	}
-}
-
-// printProblems prints at most limit problems. Those that another has caused are indented below it.
-func printProblems(c *cli.Context, list *api.ProblemList, limit int) {
-	const red, yellow = "31", "33"
-	for i, p := range list.Problems[:min(len(list.Problems), limit)] {
-		indent, color := "", yellow
-		if p.CausedBy != "" {
-			indent = "  "
-		} else if i > 0 {
-			c.Out.Line("")
-		}
-		if p.Severity == api.SeverityCritical {
-			color = red
-		}
-		facts := string(p.Code)
-		if !p.Since.IsZero() {
-			facts += ", started " + c.Out.Since(p.Since)
-		}
-		if !p.SilencedUntil.IsZero() {
-			facts += ", silenced by maintenance"
-		}
-		c.Out.Line("%s%s: %s %s", indent, c.Out.Paint(color, termfmt.Capitalize(string(p.Severity))), termfmt.OneLine(p.Title), c.Out.Faint("["+facts+"]"))
-		if p.Detail != "" {
-			c.Out.Line("%s  Cause: %s", indent, termfmt.OneLine(p.Detail))
-		}
-		if p.Command != "" {
-			p.Remedy += ": `" + p.Command + "`"
-		}
-		c.Out.Line("%s  Remedy: %s", indent, termfmt.OneLine(p.Remedy))
-	}
-	var notes []string
-	if more := len(list.Problems) - limit; more > 0 {
-		notes = append(notes, termfmt.Plural(more, "more problem")+": see `cluster problems`")
-	}
-	if list.Hidden > 0 {
-		notes = append(notes, termfmt.Plural(list.Hidden, "problem")+" not shown, for lack of permission: use a server's agent, or `cluster login`")
-	}
-	switch {
-	case len(notes) > 0 && len(list.Problems) > 0:
-		c.Out.Line("\n%s", strings.Join(notes, "\n"))
-	case len(notes) > 0:
-		c.Out.Line("%s", notes[0])
-	case len(list.Problems) == 0:
-		c.Out.Line("No problems")
+		display.PrintProblems(c.Out, list, maxStatusProblems)
 	}
 }

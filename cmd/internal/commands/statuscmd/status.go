@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
+	"github.com/cluster/cluster/cmd/internal/project/target"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -19,6 +20,8 @@ import (
 type Views struct {
 	Jobs func(*cli.Context, *api.Client) error
 	Job  func(*cli.Context, *api.Client, cluster.JobKey) error
+	// Application prints a project, or one of its services.
+	Application func(*cli.Context, *api.Client, *target.Target) error
 
 	Allocation, Node, Evaluation, Deployment, Volume View
 }
@@ -43,11 +46,19 @@ func ByID(
 // Status returns `cluster status`.
 func Status(app *cli.App, views Views) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "status", Short: "show the status of the cluster, or of any object by ID", Args: "[ID]", MaxArgs: 1,
-		Example: "cluster status\ncluster status web\ncluster status 8d3c1f7a",
-		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
+		Name: "status", Short: "show the status of the cluster, a project or any object", Args: "[NAME|ID]", MaxArgs: 1,
+		Long:    target.NameHelp + "\nThe ID or ID prefix of any object takes precedence.",
+		Example: "cluster status\ncluster status shop\ncluster status 8d3c1f7a",
+		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag(), target.ProjectFlag()},
 		RunWithClient: func(c *cli.Context, client *api.Client) error {
-			if c.NArg() == 0 {
+			switch {
+			case c.IsSet("project"):
+				t, err := target.ResolveArgument(c, client)
+				if err != nil {
+					return err
+				}
+				return views.Application(c, client, t)
+			case c.NArg() == 0:
 				return views.showCluster(c, client)
 			}
 			return views.showByID(c, client, c.Args().First())
@@ -197,9 +208,19 @@ func (v Views) showByID(c *cli.Context, client *api.Client, text string) error {
 			}
 		}
 	}
+	// The only job of a project matches its name too. Programs get that job, and people the project.
+	if len(ids) != 1 || nouns[0] == "job" && !c.WantsStructured() {
+		t, err := target.ResolveArgument(c, client)
+		if err == nil && t.Project != "" && (len(ids) != 1 || len(t.Services) == 1 && t.Services[0].Job.ID == ids[0]) {
+			return v.Application(c, client, t)
+		}
+		if project, _, qualified := strings.Cut(text, "/"); len(ids) == 0 && err != nil && (qualified && project != "" || cluster.CodeOf(err) == cluster.CodeInvalid) {
+			return err
+		}
+	}
 	switch len(ids) {
 	case 0:
-		return cluster.Errorf(cluster.CodeNotFound, "find %q: no job, allocation, node, evaluation, deployment or volume matches that ID or prefix", cli.TruncateInput(text))
+		return cluster.Errorf(cluster.CodeNotFound, "find %q: no project, job, allocation, node, evaluation, deployment or volume matches that ID or prefix", cli.TruncateInput(text))
 	case 1:
 		return show(c, client, ids[0])
 	}

@@ -14,10 +14,10 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/cmd/internal/project/target"
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
@@ -36,14 +36,16 @@ type taskUsage struct {
 	JobID      string
 	Allocation cluster.ID
 	Name       string // of the allocation
-	Task       string
-	Node       string
-	CPU        float64 // percent of a core
-	Memory     uint64  // bytes; the following fields are bytes per second
-	Read       *float64
-	Written    *float64
-	Received   *float64
-	Sent       *float64
+	// ContainerName is the task's name in its project, such as shop/web-2, or else Name.
+	ContainerName string
+	Task          string
+	Node          string
+	CPU           float64 // percent of a core
+	Memory        uint64  // bytes; the following fields are bytes per second
+	Read          *float64
+	Written       *float64
+	Received      *float64
+	Sent          *float64
 }
 
 // topOrders are the values of -sort. Usage sorts in descending order, names in ascending order.
@@ -54,7 +56,7 @@ var topOrders = map[string]func(a, b taskUsage) int{
 	"network": func(a, b taskUsage) int {
 		return cmp.Compare(sumRates(b.Received, b.Sent), sumRates(a.Received, a.Sent))
 	},
-	"name": func(a, b taskUsage) int { return display.CompareAllocNames(a.Name, b.Name) },
+	"name": func(a, b taskUsage) int { return display.CompareAllocNames(a.ContainerName, b.ContainerName) },
 }
 
 func sumRates(list ...*float64) (all float64) {
@@ -69,14 +71,15 @@ func sumRates(list ...*float64) (all float64) {
 // Top returns `cluster top`.
 func Top(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "top", Short: "show the CPU, memory, disk and network usage of tasks", Args: "[JOB]", MaxArgs: 1,
+		Name: "top", Short: "show the CPU, memory, disk and network usage of containers", Args: "[NAME]", MaxArgs: 1,
 		Long: "Covers all nodes. In a terminal, the table refreshes until interrupted; otherwise it is printed\n" +
-			"once. CPU is in percent of one core. Tasks on the host network have no network metrics.",
-		Example: "cluster top\ncluster top -sort memory web\ncluster top -json",
+			"once. CPU is in percent of one core. Tasks on the host network have no network metrics.\n\n" + target.NameHelp,
+		Example: "cluster top\ncluster top -sort memory shop\ncluster top -json",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "sort", Value: "cpu", Usage: "sort by `COLUMN`: cpu, memory, disk, network or name (default: cpu)"},
 			&cli.BoolFlag{Name: "once", Usage: "print the table once, even in a terminal"},
 			&cli.BoolFlag{Name: "json", Usage: "print the usage once as JSON"},
+			target.ProjectFlag(),
 		},
 		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			order, ok := topOrders[c.String("sort")]
@@ -84,12 +87,12 @@ func Top(app *cli.App) *cli.Command {
 				return fmt.Errorf("read flag -sort %q: expected cpu, memory, disk, network or name", cli.TruncateInput(c.String("sort")))
 			}
 			w := &usageSampler{client: client, namespace: c.Namespace(""), order: order}
-			if c.NArg() == 1 {
-				key, err := resolve.Job(c, client, c.Args().First())
+			if c.NArg() == 1 || c.IsSet("project") {
+				t, err := target.ResolveAfterJobs(c, client, c.Args().First())
 				if err != nil {
 					return err
 				}
-				w.job, w.namespace = key.ID, key.Namespace
+				w.target, w.namespace = t, t.Namespace
 			}
 			if _, err := w.sample(c.Ctx()); err != nil {
 				return err
@@ -129,11 +132,12 @@ func Top(app *cli.App) *cli.Command {
 
 // usageSampler samples the resource usage of tasks and computes rates.
 type usageSampler struct {
-	client         *api.Client
-	namespace, job string // an empty job means all jobs in the namespace
-	order          func(a, b taskUsage) int
-	previous       map[string]cluster.TaskResourceUsage // by allocation and task
-	unresponsive   map[string]bool                      // nodes that did not respond to the last sample
+	client       *api.Client
+	namespace    string
+	target       *target.Target // nil means all jobs in the namespace
+	order        func(a, b taskUsage) int
+	previous     map[string]cluster.TaskResourceUsage // by allocation and task
+	unresponsive map[string]bool                      // nodes that did not respond to the last sample
 }
 
 // sample measures all running tasks.
@@ -141,15 +145,17 @@ func (s *usageSampler) sample(ctx context.Context) ([]taskUsage, error) {
 	q := api.Query{Namespace: s.namespace, Filter: `ClientStatus == "running"`, Params: url.Values{"task_states": {"false"}}}
 	var list []api.AllocListStub
 	var err error
-	if s.job == "" {
-		list, _, err = s.client.Allocations(ctx, q)
+	if t := s.target; t != nil && len(t.Services) == 1 && !t.Services[0].Job.IsTemplate() {
+		list, _, err = s.client.JobAllocations(ctx, t.Services[0].Job.ID, false, q)
 	} else {
-		list, _, err = s.client.JobAllocations(ctx, s.job, false, q)
+		list, _, err = s.client.Allocations(ctx, q)
 	}
 	if err != nil {
 		return nil, err
 	}
-	list = slices.DeleteFunc(list, func(a api.AllocListStub) bool { return a.ClientStatus != cluster.ClientRunning })
+	list = slices.DeleteFunc(list, func(a api.AllocListStub) bool {
+		return a.ClientStatus != cluster.ClientRunning || s.target != nil && !s.target.Includes(a, "")
+	})
 	all, now := []taskUsage{}, map[string]cluster.TaskResourceUsage{}
 	s.unresponsive = map[string]bool{}
 	var mu sync.Mutex
@@ -171,9 +177,12 @@ func (s *usageSampler) sample(ctx context.Context) ([]taskUsage, error) {
 				return
 			}
 			for task, u := range used.Tasks {
+				if s.target != nil && !s.target.Includes(a, task) {
+					continue
+				}
 				id := a.ID.String() + " " + task
 				now[id] = u
-				one := taskUsage{Namespace: a.Namespace, JobID: a.JobID, Allocation: a.ID, Name: a.Name, Task: task, Node: a.NodeName,
+				one := taskUsage{Namespace: a.Namespace, JobID: a.JobID, Allocation: a.ID, Name: a.Name, ContainerName: a.Container(task), Task: task, Node: a.NodeName,
 					CPU: u.ResourceUsage.CpuStats.Percent, Memory: u.ResourceUsage.MemoryStats.RSS}
 				before, known := s.previous[id]
 				took := time.Duration(u.Timestamp - before.Timestamp).Seconds()
@@ -207,10 +216,10 @@ func trafficRates(before, now *cluster.Traffic, seconds float64) (in, out *float
 // lines returns a summary and a table.
 func (s *usageSampler) lines(o *cli.Output, used []taskUsage) []string {
 	cpu, memory, nodes := 0.0, uint64(0), map[string]bool{}
-	rows := [][]string{{"Allocation", "Task", "Node", "CPU", "Memory", "Read", "Written", "Received", "Sent"}}
+	rows := [][]string{{"Name", "Task", "Node", "CPU", "Memory", "Read", "Written", "Received", "Sent"}}
 	for _, u := range used {
 		cpu, memory, nodes[u.Node] = cpu+u.CPU, memory+u.Memory, true
-		rows = append(rows, []string{u.Name, u.Task, u.Node, fmt.Sprintf("%.1f %%", u.CPU), termfmt.Megabytes(int(u.Memory >> 20)),
+		rows = append(rows, []string{u.ContainerName, u.Task, u.Node, fmt.Sprintf("%.1f %%", u.CPU), termfmt.Megabytes(int(u.Memory >> 20)),
 			termfmt.Rate(u.Read), termfmt.Rate(u.Written), termfmt.Rate(u.Received), termfmt.Rate(u.Sent)})
 	}
 	summary := fmt.Sprintf("%s on %s, using %.1f cores and %s", termfmt.Plural(len(used), "task"), termfmt.Plural(len(nodes), "node"), cpu/100, termfmt.Megabytes(int(memory>>20)))

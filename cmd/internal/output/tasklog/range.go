@@ -3,6 +3,7 @@
 package tasklog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -20,7 +21,7 @@ const TimeHelp = "TIME is a duration before now (10m, 2h, 3d), an RFC 3339 time 
 
 // SearchHelp describes the flags that search.
 const SearchHelp = "-since, -until and -grep search all the logs that the nodes have kept, including those of replaced\n" +
-	"and garbage-collected allocations. A warning names what is missing.\n" + TimeHelp
+	"and removed containers. A warning names what is missing.\n" + TimeHelp
 
 // TimeFlags returns the time flags and -grep. -t is an alias only in Compose, because it is the template
 // flag of the other commands.
@@ -60,6 +61,13 @@ const noUntil = math.MaxInt64
 
 // AllTimes returns the range without limits.
 func AllTimes() *Range { return &Range{until: noUntil} }
+
+// Searching returns the range, or that without limits for nil, with a search of the nodes' archives.
+func (r *Range) Searching() *Range {
+	searching := *cmp.Or(r, AllTimes())
+	searching.searches = true
+	return &searching
+}
 
 // Bounds returns the first time in the range, and the first after it, which is math.MaxInt64 if
 // the range has no end.

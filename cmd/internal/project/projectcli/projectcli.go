@@ -64,12 +64,14 @@ func RecordRevision(c *cli.Context, client *api.Client, namespace, name, locatio
 	}
 }
 
-// PrintDiagnoses explains each job that was submitted and has failed.
-func PrintDiagnoses(c *cli.Context, client *api.Client, namespace string, failed *deploy.StartError) {
-	for _, d := range Diagnoses(c, client, namespace, failed) {
+// PrintDiagnoses explains each job that was submitted and has failed, and reports whether there was any.
+func PrintDiagnoses(c *cli.Context, client *api.Client, namespace string, failed *deploy.StartError) bool {
+	all := Diagnoses(c, client, namespace, failed)
+	for _, d := range all {
 		c.Out.Line("")
 		jobwatch.PrintDiagnosis(c.Out, d, false)
 	}
+	return len(all) > 0
 }
 
 // Diagnoses returns those that PrintDiagnoses prints.

@@ -15,10 +15,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/cmd/internal/project/projectfiles"
 	"github.com/cluster/cluster/internal/project"
-	"github.com/cluster/cluster/internal/project/jobfiles"
 	"github.com/cluster/cluster/internal/project/projectdir"
-	"github.com/cluster/cluster/internal/text/lazy"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -32,8 +31,6 @@ type sourceFiles struct {
 	implied bool
 	used    []string // the absolute paths that the loaded files refer to
 }
-
-var composeNames = []string{"compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"}
 
 // findFiles selects the files that the settings name, or else the usual ones.
 func findFiles(root string, settings api.ProjectSettings) (*sourceFiles, error) {
@@ -143,35 +140,12 @@ func (s *sourceFiles) text() string {
 	return all.String()
 }
 
-var (
-	apiVersionKey = lazy.Regexp(`(?m)^apiVersion:|"apiVersion"\s*:`)
-	kindKey       = lazy.Regexp(`(?m)^kind:|"kind"\s*:`)
-	composeKey    = lazy.Regexp(`(?m)^(services|include):`)
-	jobBlock      = lazy.Regexp(`(?m)^\s*job\s+"`)
-)
-
 // formatOf returns the format that a file's name and content suggest, or "".
 func (s *sourceFiles) formatOf(name string) api.ProjectFormat {
-	base := filepath.Base(name)
 	if info, err := os.Stat(filepath.Join(s.root, name)); err == nil && info.IsDir() {
 		return api.FormatKubernetes
 	}
-	switch extension := strings.ToLower(filepath.Ext(name)); {
-	case jobfiles.IsVariableFile(name):
-	case extension == ".nomad", strings.HasSuffix(name, ".nomad.hcl"), extension == ".hcl" && jobBlock().Match(s.read(name)):
-		return api.FormatJobs
-	case slices.Contains([]string{"Chart.yaml", "kustomization.yaml", "kustomization.yml", "Kustomization"}, base):
-		return api.FormatKubernetes
-	case slices.Contains([]string{".yaml", ".yml", ".json"}, extension):
-		text := s.read(name)
-		if apiVersionKey().Match(text) && kindKey().Match(text) && !composeKey().Match(text) {
-			return api.FormatKubernetes
-		}
-		if composeKey().Match(text) || slices.Contains(composeNames, base) {
-			return api.FormatCompose
-		}
-	}
-	return ""
+	return projectfiles.FormatOf(name, s.read)
 }
 
 // detect selects the usual files of the project's directory.
@@ -180,19 +154,8 @@ func (s *sourceFiles) detect() error {
 	if err != nil {
 		return fmt.Errorf("%s is not a directory: set the project's path to the directory, and name the file in its list of files", s.dir)
 	}
-	found, variables := map[api.ProjectFormat][]string{}, []string(nil)
-	for _, entry := range entries {
-		switch name := filepath.Join(s.dir, entry.Name()); {
-		case entry.IsDir() || strings.HasPrefix(entry.Name(), "."):
-		case jobfiles.IsVariableFile(name):
-			variables = append(variables, name)
-		default:
-			format := s.formatOf(name)
-			found[format] = append(found[format], name)
-		}
-	}
-	isUsual := func(name string) bool { return slices.Contains(composeNames, filepath.Base(name)) }
-	hasUsual := slices.ContainsFunc(found[api.FormatCompose], isUsual)
+	found, variables := projectfiles.ByFormat(s.dir, entries, s.read)
+	hasUsual := slices.ContainsFunc(found[api.FormatCompose], projectfiles.IsUsualComposeFile)
 	if s.format == "" {
 		if !hasUsual && len(found[api.FormatKubernetes])+len(found[api.FormatJobs]) > 0 {
 			delete(found, api.FormatCompose) // other programs also have the key services
