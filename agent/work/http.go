@@ -48,6 +48,8 @@ func (n *Node) Handler() http.Handler {
 	mux.Handle("/v1/client/volume/{volume}/files", handleRoute(put, n.withVolume(n.serveVolumeFiles)))
 	mux.Handle("/v1/client/volume-files/{volume}/listing", handleRoute(put, n.withVolume(n.serveVolumeListing)))
 	mux.Handle("/v1/client/volume-files/{volume}/patch", handleRoute(put, n.withVolume(n.serveVolumePatch)))
+	mux.Handle("/v1/client/volume-files/{volume}/directory", handleRoute(get, n.withVolume(n.serveVolumeDirectory)))
+	mux.Handle("/v1/client/volume-files/{volume}/file", handleRoute(get, n.withVolume(n.serveVolumeFile)))
 	mux.Handle("/v1/client/follow/{node}", handleRoute(get, n.withVolume(n.serveFollow)))
 	mux.Handle("/v1/client/volume/{volume}/progress", handleRoute(get, n.withVolume(n.serveProgress)))
 	mux.Handle("/v1/client/volume/{volume}", handleRoute(put+" DELETE", n.serveVolume))

@@ -25,7 +25,7 @@ var (
 
 func nodeVolumeRoutes() []Route {
 	return append(storedBackupRoutes(), NodeVolumeMake, NodeVolumeRemove, VolumeDataRead, VolumeDataWrite, VolumeFilesWrite,
-		VolumeFilesList, VolumeFilesPatch, VolumeMove, VolumeNote, VolumeProgress, VolumeFollow, SelfVolume)
+		VolumeFilesList, VolumeFilesPatch, VolumeDirRead, VolumeFileRead, VolumeMove, VolumeNote, VolumeProgress, VolumeFollow, SelfVolume)
 }
 
 // Streams reports whether the route's request body has unlimited length and is not buffered.

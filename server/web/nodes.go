@@ -41,6 +41,8 @@ func (h *apiHandler) nodeEndpoints() map[api.Route]endpoint {
 		api.VolumeFilesWrite:   {node: h.nodeOfVolume, audit: "copy files to volume", run: aboutVolume},
 		api.VolumeFilesList:    {node: h.nodeOfVolume, unaudited: true, run: aboutVolume},
 		api.VolumeFilesPatch:   {node: h.nodeOfVolume, audit: "change files in volume", run: aboutVolume},
+		api.VolumeFileRead:     {node: h.nodeOfVolume},
+		api.VolumeDirRead:      {node: h.nodeOfVolume},
 		api.SelfRegister:       {write: h.registerSelf},
 		api.SelfAllocs:         {read: h.readOwnAllocs},
 		api.SelfPreviousAllocs: {read: readPreviousAllocs},

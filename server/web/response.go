@@ -74,7 +74,7 @@ func (w *responseWriter) extendDeadline() {
 // as a pipe from or to another program does. TCP still detects a caller that is gone.
 func (w *responseWriter) allowPauses(route api.Route) {
 	w.untimed.Store(route.Streams() || route == api.VolumeDataRead || route == api.VolumeFilesList || route == api.NodeArchiveRead ||
-		route == api.NodeArchiveFiles || route == api.NodeArchiveExtract)
+		route == api.VolumeFileRead || route == api.NodeArchiveFiles || route == api.NodeArchiveExtract)
 }
 
 // deadline returns the deadline of the next read or write; zero means none.

@@ -57,6 +57,15 @@ type File struct {
 // IsDir reports whether the file is a directory.
 func (f File) IsDir() bool { return f.Type == tar.TypeDir }
 
+// MaxDirectoryFiles limits the files in one Directory.
+const MaxDirectoryFiles = 500
+
+// Directory is a part of a directory's entries, in the order of their names.
+type Directory struct {
+	Files []File
+	Total int // the entries of the whole directory
+}
+
 // DigestLength is the length of a digest.
 const DigestLength = 8
 
