@@ -13,6 +13,8 @@ type Move struct {
 	To        string
 	Why       string
 	Stays     bool `json:",omitzero"` // it should move, but no other node can take it
+	// ContainerName is the allocation's name in its project, such as shop/web-2. Only the preview of a drain sets it.
+	ContainerName string `json:",omitempty"`
 }
 
 // RebalanceSkip is a group that a rebalance skips.

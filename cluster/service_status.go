@@ -25,6 +25,8 @@ type ServiceInstanceStatus struct {
 	Ailing bool           `json:",omitempty"`
 	Reason NotReadyReason `json:",omitempty"` // "" if it receives traffic
 	Why    string         `json:",omitempty"` // the reason in detail, for display
+	// ContainerName is the allocation's name in its project, such as shop/web-2, or "".
+	ContainerName string `json:",omitempty"`
 }
 
 // NotReadyReason is the reason why a service instance receives no traffic.
@@ -63,6 +65,9 @@ func (a *Allocation) ServiceStatuses(n *Node, name string) (all []ServiceInstanc
 		}
 		one := ServiceInstanceStatus{Namespace: r.Namespace, ServiceName: r.ServiceName, JobID: r.JobID, TaskGroup: a.TaskGroup, AllocID: a.ID, NodeID: a.NodeID,
 			NodeName: a.NodeName, Address: r.Address, Port: r.Port}
+		if a.Job.ProjectName() != "" {
+			one.ContainerName = a.ContainerName("")
+		}
 		one.Reason, one.Why = a.notReadyReason(n, s, owner, i)
 		if one.Reason == "" && r.Address == "" {
 			one.Reason, one.Why = AbsentAddress, fmt.Sprintf("no address for address_mode %q", cmp.Or(s.AddressMode, AddressAuto))

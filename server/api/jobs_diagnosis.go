@@ -27,6 +27,7 @@ type JobCondition struct {
 	Since                         int64  // unix nanoseconds; 0 if unknown
 	Wanted, Running               int    // allocations
 	Project                       string `json:",omitempty"`
+	DisplayName                   string `json:",omitempty"` // such as shop/web; "" outside a project
 }
 
 // JobConditions lists the condition of each job.

@@ -71,6 +71,8 @@ type FuzzyMatch struct {
 	ID     string
 	Scope  []string `json:",omitempty"`
 	Status string   `json:",omitempty"` // ClientStatus of an allocation; older servers omit it
+	// DisplayName is the name of a job or an allocation in its project, such as shop/web-2, or "".
+	DisplayName string `json:",omitempty"`
 }
 
 // Services lists the services of a namespace, or of all of them.

@@ -72,6 +72,9 @@ func (c *jobConditions) conditionOf(j *cluster.Job) api.JobCondition {
 		Project: syncjob.ProjectOf(j), Stop: j.Stop, Periodic: j.IsPeriodic(), Parameterized: j.IsParameterized(),
 		Condition: d.Condition, Code: d.Code, Text: d.Text, Since: d.Since, Wanted: d.Wanted, Running: d.Running,
 	}
+	if j.ProjectName() != "" {
+		found.DisplayName = j.DisplayName()
+	}
 	c.byJob[j] = found
 	return found
 }

@@ -141,8 +141,12 @@ func (h *apiHandler) fuzzySearch(r *request) (any, error) {
 
 // searchJob searches the names of a job and of its groups, tasks, services, images and commands.
 func (s *fuzzySearcher) searchJob(j *cluster.Job) {
-	if s.matches(j.ID) || s.matches(j.Name) {
-		s.add("jobs", cmp.Or(j.Name, j.ID), j.Namespace, j.ID)
+	found := api.FuzzyMatch{ID: cmp.Or(j.Name, j.ID), Scope: []string{j.Namespace, j.ID}}
+	if j.ProjectName() != "" && j.ParentID == "" {
+		found.DisplayName = j.DisplayName()
+	}
+	if s.matches(j.ID) || s.matches(j.Name) || s.matches(found.DisplayName) {
+		s.insert("jobs", rankedMatch{FuzzyMatch: found})
 	}
 	if j.Stop {
 		return
@@ -182,12 +186,15 @@ func (r *request) searchAllocs(sn *state.Snapshot, s *fuzzySearcher) {
 		at := strings.Index(strings.ToLower(a.JobID()), s.text)
 		if at < 0 || !s.cannotRank("allocs", at, len(a.JobID())+len(a.TaskGroup)+len(".[0]")) {
 			found := api.FuzzyMatch{ID: a.Name(), Scope: []string{a.Namespace(), a.ID.String()}, Status: a.ClientStatus.String()}
+			if a.Job.ProjectName() != "" {
+				found.DisplayName = a.ContainerName("")
+			}
 			s.insert("allocs", rankedMatch{FuzzyMatch: found, terminal: a.ClientStatus.Terminal()})
 		}
 	}
 	across := strings.ContainsAny(s.text, ".[]")
 	for a := range sn.Allocs() {
-		if s.matches(a.JobID()) || s.matches(a.TaskGroup) || across && s.matches(a.Name()) {
+		if s.matches(a.JobID()) || s.matches(a.TaskGroup) || across && s.matches(a.Name()) || a.Job.ProjectName() != "" && s.matches(a.ContainerName("")) {
 			see(a)
 		}
 	}

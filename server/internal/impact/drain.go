@@ -26,6 +26,9 @@ func DrainMoves(ctx context.Context, in Input, node *cluster.Node) ([]cluster.Mo
 			continue
 		}
 		move := cluster.Move{Namespace: job.Namespace, JobID: job.ID, TaskGroup: a.TaskGroup, Name: a.Name(), AllocID: a.ID, FromID: node.ID, From: node.Name}
+		if job.ProjectName() != "" {
+			move.ContainerName = a.ContainerName("")
+		}
 		switch next := s.successorOf(a); {
 		case next != nil:
 			move.ToID, move.To = next.NodeID, next.NodeName
