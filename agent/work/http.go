@@ -34,6 +34,7 @@ func (n *Node) Handler() http.Handler {
 	mux.Handle("/v1/client/history", handleRoute(get, func(w http.ResponseWriter, r *http.Request) error {
 		return writeJSON(w, r, n.history.read(cluster.ID{}))
 	}))
+	mux.Handle("/v1/client/usage", handleRoute(get, n.serveTasksUsage))
 	mux.Handle("/v1/client/metadata", handleRoute("GET "+put, n.serveMeta))
 	mux.Handle("/v1/client/allowance/{namespace}", handleRoute(put+" DELETE", n.serveAllowance))
 	mux.Handle("/v1/client/anonymous-volume/{id}", handleRoute("DELETE", n.serveAnonymousVolumeDelete))

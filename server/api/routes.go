@@ -7,7 +7,7 @@ import "slices"
 // Routes returns all routes, including unsupported ones that only return an error.
 func Routes() []Route {
 	return slices.Concat(unsupportedRoutes(), joinRoutes(), operatorRoutes(), schedulerRoutes(), networkRoutes(), upgradeRoutes(), jobChangeRoutes(), scalingRoutes(), jobRoutes(), dispatchRoutes(),
-		metricsHistoryRoutes(), allocRoutes(), nodeRoutes(), drainRoutes(), evalRoutes(), deployRoutes(), serviceRoutes(), namespaceRoutes(), nodePoolRoutes(), agentRoutes(), jwksRoutes(), auditRoutes(), aclRoutes(), loginRoutes(),
+		metricsHistoryRoutes(), applicationRoutes(), allocRoutes(), nodeRoutes(), drainRoutes(), evalRoutes(), deployRoutes(), serviceRoutes(), namespaceRoutes(), nodePoolRoutes(), agentRoutes(), jwksRoutes(), auditRoutes(), aclRoutes(), loginRoutes(),
 		enforcementRoutes(), variableRoutes(), volumeRoutes(), actionRoutes(), backupRoutes(), nodeVolumeRoutes(), serviceRuleRoutes(), certificateRoutes(), ingressHostRoutes(), scaleToZeroRoutes(), declaredServiceRoutes(), eventRoutes(), monitorRoutes(), imageRoutes(),
 		problemRoutes(), unusedRoutes(), projectRoutes(), autopilotRoutes(), gossipRoutes(), debugRoutes(), backupRiskRoutes(), nodeImpactRoutes(),
 		maintenanceRoutes(), logRoutes())

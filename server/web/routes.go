@@ -21,6 +21,7 @@ func (h *apiHandler) endpoints() map[api.Route]endpoint {
 		h.imageEndpoints(), h.imageBuildEndpoints(), h.registryEndpoints(), h.variableEndpoints(), h.unusedEndpoints(),
 		h.nodeEndpoints(), h.drainEndpoints(), h.nodePoolEndpoints(), h.namespaceEndpoints(), h.quotaEndpoints(),
 		h.metricsHistoryEndpoints(),
+		h.applicationEndpoints(),
 		h.serviceEndpoints(), h.serviceRuleEndpoints(), h.declaredServiceEndpoints(), h.networkEndpoints(),
 		h.certificateEndpoints(), h.ingressHostEndpoints(), h.scaleToZeroEndpoints(),
 		h.aclEndpoints(), h.loginEndpoints(), h.enforcementEndpoints(), h.auditEndpoints(),
