@@ -24,6 +24,8 @@ type allocPage struct {
 	allocRow
 	Address  string
 	JobID    string
+	JobName  string
+	Noun     string // what the page calls it
 	Why      string // the reason for its status, or ""
 	Notice   string
 	Stopped  bool
@@ -41,13 +43,13 @@ type allocPage struct {
 
 // taskSection is a task with its current usage and its events.
 type taskSection struct {
-	Name      string
-	State     string
-	Condition cluster.Condition
-	CPU       usageBar
-	Memory    usageBar
-	Measured  bool
-	Events    []taskEvent // the newest first
+	Name, Label string
+	State       string
+	Condition   cluster.Condition
+	CPU         usageBar
+	Memory      usageBar
+	Measured    bool
+	Events      []taskEvent // the newest first
 }
 
 type taskEvent struct {
@@ -111,7 +113,10 @@ func showAlloc(v *pageRequest) error {
 	}
 	id := a.ID
 	stub := api.StubOf(a)
-	p := allocPage{allocRow: newAllocRow(&stub), JobID: a.JobID(), Address: api.AllocationPage(id), Notice: actionNotices[v.URL.Query().Get("done")], Stopped: a.Terminal(), Runs: a.ClientStatus == cluster.ClientRunning}
+	p := allocPage{allocRow: newAllocRow(&stub), JobID: a.JobID(), JobName: jobName(a.Job), Noun: "allocation", Address: api.AllocationPage(id), Notice: actionNotices[v.URL.Query().Get("done")], Stopped: a.Terminal(), Runs: a.ClientStatus == cluster.ClientRunning}
+	if a.Job.ProjectName() != "" {
+		p.Noun = "container"
+	}
 	if a.Terminal() { // a running allocation can have a successor that failed, and then stays
 		p.Next = stub.NextAllocation
 	}
@@ -123,12 +128,19 @@ func showAlloc(v *pageRequest) error {
 	var checks map[string]cluster.CheckStatus
 	var history *cluster.History
 	var wg sync.WaitGroup
+	fromNode := func(read func(context.Context)) { // left out if the node does not respond
+		wg.Go(func() {
+			ctx, done := v.withUsageTimeout(ctx)
+			defer done()
+			read(ctx)
+		})
+	}
 	if a.ClientStatus == cluster.ClientRunning {
-		wg.Go(func() { usage, _ = v.AllocationStats(ctx, id, q) }) // left out if the node does not respond
-		wg.Go(func() { checks, _ = v.AllocationChecks(ctx, id, q) })
+		fromNode(func(ctx context.Context) { usage, _ = v.AllocationStats(ctx, id, q) })
+		fromNode(func(ctx context.Context) { checks, _ = v.AllocationChecks(ctx, id, q) })
 		wg.Go(func() { p.Services, _, _ = v.AllocationServices(ctx, id, q) })
 	}
-	wg.Go(func() { history, _ = v.AllocationHistory(ctx, id, q) })
+	fromNode(func(ctx context.Context) { history, _ = v.AllocationHistory(ctx, id, q) })
 	var coreMHz float64
 	wg.Go(func() { coreMHz = v.coreSpeed(ctx, a.NodeID) })
 	wg.Go(func() { p.MayAct, _ = v.May(ctx, api.AllocLifecycle, a.Namespace(), a.JobID()) })
@@ -144,11 +156,19 @@ func showAlloc(v *pageRequest) error {
 	for i := range a.TaskStates {
 		p.Tasks = append(p.Tasks, newTaskSection(a, &a.TaskStates[i], usage))
 	}
-	return v.render("alloc", pageInfo{title: a.Name(), section: "jobs", topics: []string{api.TopicAllocation + ":" + id.String()}, namespace: a.Namespace(), index: meta.Index}, p)
+	return v.render("alloc", pageInfo{title: p.Name, section: sectionOf(a.Job), topics: []string{api.TopicAllocation + ":" + id.String()}, namespace: a.Namespace(), index: meta.Index}, p)
+}
+
+// taskLabel returns a container's name in its project, or else the task's name.
+func taskLabel(a *cluster.Allocation, task string) string {
+	if a.Job.ProjectName() == "" {
+		return task
+	}
+	return a.ContainerName(task)
 }
 
 func newTaskSection(a *cluster.Allocation, t *cluster.TaskState, usage *cluster.AllocResourceUsage) taskSection {
-	part := taskSection{Name: t.Name, State: "running", Condition: cluster.ConditionHealthy}
+	part := taskSection{Name: t.Name, Label: taskLabel(a, t.Name), State: "running", Condition: cluster.ConditionHealthy}
 	switch {
 	case t.Failed:
 		part.State, part.Condition = "failed", cluster.ConditionUnhealthy
@@ -242,7 +262,7 @@ func (pr *pageRequest) logTail(a *cluster.Allocation, q api.Query) (part logSect
 		for _, one := range []string{"stdout", "stderr"} {
 			name := one
 			if len(a.TaskStates) > 1 {
-				name = t.Name + ": " + one
+				name = taskLabel(a, t.Name) + ": " + one
 			}
 			part.Streams = append(part.Streams, logStream{Name: name, Address: at + "?" + url.Values{"task": {t.Name}, "type": {one}}.Encode() + "#log", Chosen: t.Name == task && one == kind})
 		}
@@ -299,6 +319,9 @@ func changeAlloc(v *pageRequest) error {
 	}
 	if err != nil {
 		return err
+	}
+	if project := a.Job.ProjectName(); project != "" && v.PostFormValue("from") == "project" {
+		return v.redirect(api.ProjectPage(a.Namespace(), project) + "?done=" + done)
 	}
 	return v.redirect(api.AllocationPage(id) + "?done=" + done)
 }

@@ -3,7 +3,6 @@
 package ui
 
 import (
-	"archive/tar"
 	"bytes"
 	"cmp"
 	"encoding/json"
@@ -14,29 +13,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/filetree"
-	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
-
-// backupFilesPage lists a directory of a backup. An encrypted backup is browsed with a form instead of links,
-// because every request needs the identity, and no page or URL may contain it.
-type backupFilesPage struct {
-	Address, Name string // of the volume
-	Backup, Path  string
-	Encrypted     bool
-	Listed        bool   // false while the identity is missing or wrong
-	Error         string // why the identity was refused
-	Parent        string // "" at the top
-	Entries       []backupFileRow
-	All           int
-	Prev, Next    string
-}
-
-type backupFileRow struct {
-	Name, Size string
-	Address    string // "" if it can be neither listed nor downloaded
-	ModTime    int64
-}
 
 // backupRequest reads the volume, and the parameters of both handlers.
 func (pr *pageRequest) backupRequest() (*api.VolumeView, api.BackupReadRequest, error) {
@@ -58,7 +36,7 @@ func showBackupFiles(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
-	p := backupFilesPage{Address: volumeURL(view.ID), Name: view.Name, Backup: req.Backup, Path: path.Join("/", string(req.Path))}
+	p := volumeFilesPage{Address: volumeURL(view.ID), Name: view.Name, Backup: req.Backup, Path: path.Join("/", string(req.Path))}
 	link := func(page string, name filetree.Name) string {
 		return p.Address + "/" + page + "?" + url.Values{"backup": {req.Backup}, "path": {string(name)}}.Encode()
 	}
@@ -72,21 +50,12 @@ func showBackupFiles(v *pageRequest) error {
 	case req.Path != "." && !p.Encrypted:
 		p.Parent = link("files", req.Path.Dir())
 	}
-	lists.SortStable(files, func(a, b filetree.File) int { return lists.CompareBool(b.IsDir(), a.IsDir()) })
+	files = directoriesFirst(files)
 	if p.All = len(files); !p.Encrypted {
 		files, p.Prev, p.Next = paginate(files, filesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
 	}
-	for _, f := range files {
-		row := backupFileRow{Name: path.Base(string(f.Name)), ModTime: f.ModTime}
-		switch f.Type {
-		case tar.TypeDir:
-			row.Name, row.Address = row.Name+"/", link("files", f.Name)
-		case tar.TypeReg:
-			row.Size, row.Address = formatSize(f.Size), link("download", f.Name)
-		}
-		p.Entries = append(p.Entries, row)
-	}
-	return v.render("backup_files", pageInfo{title: p.Path + " in a backup of " + view.Name, section: "volumes", namespace: view.Namespace}, p)
+	p.addEntries(files, link)
+	return v.render("volume_files", pageInfo{title: p.Path + " in a backup of " + view.Name, section: "volumes", namespace: view.Namespace}, p)
 }
 
 // downloadBackupFile streams a file as an attachment, so that the browser never renders or runs it.

@@ -304,7 +304,7 @@ func allocCharts(a *cluster.Allocation, coreMHz float64, h *cluster.History) *ch
 	for _, t := range a.TaskStates {
 		title := func(what string) string {
 			if len(a.TaskStates) > 1 {
-				return t.Name + ": " + what
+				return taskLabel(a, t.Name) + ": " + what
 			}
 			return capitalize(what)
 		}
@@ -361,6 +361,6 @@ func showAllocCharts(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
-	v.renderStatic(http.StatusOK, "charts", a.Name(), chartsPage{Name: a.Name(), Back: api.AllocationPage(a.ID), Charts: allocCharts(a, v.coreSpeed(ctx, a.NodeID), history)})
+	v.renderStatic(http.StatusOK, "charts", a.ContainerName(""), chartsPage{Name: a.ContainerName(""), Back: api.AllocationPage(a.ID), Charts: allocCharts(a, v.coreSpeed(ctx, a.NodeID), history)})
 	return nil
 }

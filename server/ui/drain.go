@@ -86,7 +86,7 @@ func (p *drainPage) addPreview(impact *api.NodeImpact, moves []cluster.Move) {
 		}) {
 			continue
 		}
-		row := impactRow{Name: impacttext.Qualified(m.Namespace, m.Name), URL: api.AllocationPage(m.AllocID), Text: m.Why}
+		row := impactRow{Name: impacttext.Qualified(m.Namespace, cmp.Or(m.ContainerName, m.Name)), URL: api.AllocationPage(m.AllocID), Text: m.Why}
 		if !m.ToID.IsZero() {
 			row.Text = "to " + m.To
 		}

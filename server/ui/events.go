@@ -20,6 +20,9 @@ type eventRow struct {
 	Link      string
 	Text      string
 	Condition cluster.Condition
+
+	job     cluster.JobKey // zero unless it is about a job or a deployment
+	service string         // the job's name in its project, if the event has that
 }
 
 // maxEventAge is how far back events are shown.
@@ -82,6 +85,7 @@ func notableEvents(changes []*api.Events, now time.Time) (rows []eventRow) {
 				continue
 			}
 			row := eventRow{At: change.Time.UnixNano(), Subject: formatted.Subject, Link: eventURL(&e), Text: strings.TrimPrefix(formatted.Text, formatted.Subject), Condition: formatted.Condition}
+			row.job, row.service = eventJob(&e)
 			if n := len(rows); n > 0 && rows[n-1].Subject == row.Subject && rows[n-1].Text == row.Text {
 				rows = rows[:n-1]
 			}
@@ -90,6 +94,21 @@ func notableEvents(changes []*api.Events, now time.Time) (rows []eventRow) {
 	}
 	slices.Reverse(rows)
 	return rows
+}
+
+// eventJob returns the job that an event is about, and its name in its project if the event has that.
+func eventJob(e *api.Event) (key cluster.JobKey, service string) {
+	if e.Topic == api.TopicDeployment && len(e.FilterKeys) > 0 {
+		return cluster.JobKey{Namespace: e.Namespace, ID: e.FilterKeys[0]}, ""
+	}
+	if e.Topic != api.TopicJob {
+		return key, ""
+	}
+	var payload struct{ Job cluster.Job }
+	if e.Type == "JobDeregistered" && json.Unmarshal(e.Payload, &payload) == nil && payload.Job.ProjectName() != "" {
+		service = payload.Job.DisplayName()
+	}
+	return cluster.JobKey{Namespace: e.Namespace, ID: e.Key}, service
 }
 
 // eventURL returns the page of the event's object, or "".

@@ -95,7 +95,7 @@ func showFiles(v *pageRequest) error {
 		}
 		p.Entries = append(p.Entries, line)
 	}
-	return v.render("files", pageInfo{title: p.Path + " in " + a.Name(), section: "jobs"}, p)
+	return v.render("files", pageInfo{title: p.Path + " in " + p.Name, section: sectionOf(a.Job)}, p)
 }
 
 // fileError handles a failed file read. If the user may read the allocation's files, a denial means
@@ -157,7 +157,7 @@ func showFile(v *pageRequest) error {
 			p.Next, p.End = at(from+fileChunkSize), at(file.Size-fileChunkSize)
 		}
 	}
-	return v.render("file", pageInfo{title: name + " in " + a.Name(), section: "jobs"}, p)
+	return v.render("file", pageInfo{title: name + " in " + p.Name, section: sectionOf(a.Job)}, p)
 }
 
 // decodeText returns a chunk as text, without partial characters at its ends, or reports that it is

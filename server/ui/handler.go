@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -37,6 +38,7 @@ func New(c Config) http.Handler {
 	act := func(path string, do func(*pageRequest) error) { h.pages.Handle("POST /ui/"+path, h.pageHandler(do)) }
 
 	h.pages.Handle("GET /ui/{$}", h.sharedPageHandler(showCluster))
+	h.pages.Handle("GET /ui/usage", h.sharedPageHandler(showApplicationUsage))
 	h.pages.Handle("GET /ui/jobs", h.sharedPageHandler(showJobs))
 	page("jobs/run", showRun)
 	act("jobs/run", planOrRun)
@@ -121,7 +123,8 @@ type pageRequest struct {
 	*localClient
 	w http.ResponseWriter
 	*http.Request
-	now time.Time
+	now        time.Time
+	incomplete atomic.Bool // see withUsageTimeout
 }
 
 // pageTimeout is how long a page may take.

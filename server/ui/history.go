@@ -21,6 +21,8 @@ const (
 	maxIncidents = 50
 	// logSlices is the number of parts of a chart that link to the logs of their time.
 	logSlices = 30
+	// maxMissingNodes limits the nodes that a page names because their metrics are missing.
+	maxMissingNodes = 5
 )
 
 // timeRange is a period that ends now.
@@ -127,13 +129,14 @@ func (pr *pageRequest) nodeSubject(n *cluster.Node, load *api.NodeLoad) historyS
 	}
 }
 
-// embeddedHistory returns the section for a page. A live update gets a placeholder, because the
-// section queries all nodes. The script polls it on its own.
+// embeddedHistory returns the section for a page. It queries all nodes, so it is a placeholder in a live
+// update, and if a node is slow. The script polls it on its own.
 func (pr *pageRequest) embeddedHistory(ctx context.Context, subject historySubject) *historySection {
-	if pr.isRefresh() {
+	s, err := quickly(ctx, pr, func(ctx context.Context) (*historySection, error) { return pr.history(ctx, subject), nil })
+	if err != nil {
 		return &historySection{Page: subject.page, Range: pr.selectedRange(), Pending: true}
 	}
-	return pr.history(ctx, subject)
+	return s
 }
 
 // history reads the charts and incidents of the selected range. It names what it cannot read.
@@ -189,8 +192,7 @@ func (s *historySection) addCharts(h *api.MetricsHistory, specs []chartSpec) tim
 			s.Charts = append(s.Charts, c)
 		}
 	}
-	const maxNotes = 5
-	missing, more := truncate(h.Missing, maxNotes)
+	missing, more := truncate(h.Missing, maxMissingNodes)
 	for _, m := range missing {
 		s.Notes = append(s.Notes, fmt.Sprintf("Metrics of node %s are missing: %s.", m.NodeName, m.Reason))
 	}
@@ -281,7 +283,7 @@ func showJobHistory(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
 	key := parseJobKey(v.PathValue("job"))
-	return v.showHistory(ctx, key.ID, v.jobSubject(key))
+	return v.showHistory(ctx, v.jobName(ctx, key), v.jobSubject(key))
 }
 
 func showProjectHistory(v *pageRequest) error {

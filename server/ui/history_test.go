@@ -104,7 +104,7 @@ func TestOlderVersionsAreNamedInsteadOfAnEmptyHistory(t *testing.T) {
 	w.responses["GET /v1/client/history"] = cluster.History{Interval: 30e9, End: time.Now().UnixNano(),
 		Series: []cluster.Series{{Subject: cluster.Subject{Figure: cluster.MetricMemory}, Values: []float64{1, 3}}}}
 	checkContains(t, "the job's page", w.get("/ui/jobs/x@default/curves").Body.String(), "without the 30-day metrics history", "Incidents are not recorded yet")
-	checkContains(t, "the node's page", w.get("/ui/clients/"+node).Body.String(), "only its last six hours", "Mean 2 B, peak 3 B")
+	checkContains(t, "the node's page", w.get("/ui/clients/"+node+"/curves").Body.String(), "only its last six hours", "Mean 2 B, peak 3 B")
 }
 
 func TestChartCombinesTheSmallestServices(t *testing.T) {

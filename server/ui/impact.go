@@ -17,9 +17,7 @@ import (
 )
 
 const (
-	impactURL = "/ui/impact"
-	// impactTimeout is how long a page waits for a prediction before it leaves it to the script.
-	impactTimeout = 250 * time.Millisecond
+	impactURL     = "/ui/impact"
 	maxImpactRows = 25
 	maxRemedies   = 8
 	maxExamples   = 3 // the names and the commands of one remedy
@@ -140,28 +138,15 @@ func newNodeImpact(id cluster.ID, nodes []api.NodeImpact, err error) *nodeImpact
 	return view
 }
 
-// errImpactDeferred means that a page leaves its prediction to the script.
-var errImpactDeferred = errors.New("prediction deferred")
-
-// quickImpacts is like NodeImpacts, for a page that has other content. It returns errImpactDeferred
-// if the page is being refreshed, or if the prediction would delay it.
+// quickImpacts is like NodeImpacts, for a page that has other content; see quickly.
 func (pr *pageRequest) quickImpacts(ctx context.Context, id cluster.ID) ([]api.NodeImpact, error) {
-	if pr.isRefresh() {
-		return nil, errImpactDeferred
-	}
-	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
-	defer cancel()
-	nodes, err := pr.NodeImpacts(ctx, id, api.Query{})
-	if err != nil && ctx.Err() != nil {
-		return nil, errImpactDeferred
-	}
-	return nodes, err
+	return quickly(ctx, pr, func(ctx context.Context) ([]api.NodeImpact, error) { return pr.NodeImpacts(ctx, id, api.Query{}) })
 }
 
 // embeddedSummary returns the line of the overview.
 func (pr *pageRequest) embeddedSummary(ctx context.Context) *impactSummary {
 	nodes, err := pr.quickImpacts(ctx, cluster.ID{})
-	if errors.Is(err, errImpactDeferred) {
+	if errors.Is(err, errDeferred) {
 		return &impactSummary{}
 	}
 	return newImpactSummary(nodes, err)
@@ -170,7 +155,7 @@ func (pr *pageRequest) embeddedSummary(ctx context.Context) *impactSummary {
 // embeddedImpact returns the section of a node's page.
 func (pr *pageRequest) embeddedImpact(ctx context.Context, id cluster.ID) *nodeImpact {
 	nodes, err := pr.quickImpacts(ctx, id)
-	if errors.Is(err, errImpactDeferred) {
+	if errors.Is(err, errDeferred) {
 		return &nodeImpact{URL: nodeImpactURL(id)}
 	}
 	return newNodeImpact(id, nodes, err)

@@ -25,6 +25,7 @@ import (
 type jobPage struct {
 	Address    string // URL of the page
 	Job        *cluster.Job
+	Name       string // such as shop/web in a project
 	Project    string // "" if it belongs to none
 	Why        *cluster.Diagnosis
 	Notice     string // the result of the last action
@@ -35,7 +36,7 @@ type jobPage struct {
 	MoreEnded  int
 	Services   []serviceEndpoints
 	Versions   []versionRow
-	Source     string // the job's source, or "" if it was not stored
+	Source     string // the job's source; "" if it was not stored, and in a project
 	Launches   []api.JobCondition
 	Schedule   *scheduleSection // nil unless the job is periodic
 	URLs       []publicURL
@@ -239,7 +240,6 @@ func showJob(v *pageRequest) error {
 	var versions, back api.JobVersions // back has the diffs from the newest version
 	var deployment *cluster.Deployment
 	var registered []cluster.ServiceRegistration
-	var source *api.JobSubmission
 	var meta api.Meta
 	var err, whyErr error
 	// Live updates start after this response's index, so nothing else may be read before it.
@@ -261,8 +261,10 @@ func showJob(v *pageRequest) error {
 	if err = cmp.Or(err, whyErr); err != nil {
 		return err
 	}
-	if source, _, err = v.JobSubmission(ctx, key.ID, p.Job.Version, q); err == nil && source != nil {
-		p.Source = source.Source
+	if p.Name, p.Project = jobName(p.Job), syncjob.ProjectOf(p.Job); p.Project == "" { // otherwise the job file is generated
+		if source, _, err := v.JobSubmission(ctx, key.ID, p.Job.Version, q); err == nil && source != nil {
+			p.Source = source.Source
+		}
 	}
 	if p.Job.IsTemplate() {
 		launches := q
@@ -281,7 +283,7 @@ func showJob(v *pageRequest) error {
 	if done := v.URL.Query().Get("done"); p.Why.Condition == cluster.ConditionUnhealthy && (done == "submitted" || done == "started") {
 		p.Notice = "" // the diagnosis is more informative
 	}
-	p.Project, p.Services = syncjob.ProjectOf(p.Job), endpointsOf(p.Job, registered)
+	p.Services = endpointsOf(p.Job, registered)
 	p.URLs, p.Images = v.publicURLs(ctx, p.Job), imagesOf(p.Job)
 	if p.Job.ParentID == "" {
 		p.History = v.embeddedHistory(ctx, v.jobSubject(key))
@@ -295,11 +297,39 @@ func showJob(v *pageRequest) error {
 	if p.Job.IsTemplate() { // its children have other IDs
 		topics = []string{api.TopicJob, api.TopicAllocation}
 	}
-	return v.render("job", pageInfo{title: key.ID, section: "jobs", topics: topics, namespace: key.Namespace, index: meta.Index}, p)
+	return v.render("job", pageInfo{title: p.Name, section: sectionOf(p.Job), topics: topics, namespace: key.Namespace, index: meta.Index}, p)
+}
+
+// jobName returns the name under which people see a job. A launch keeps its ID, which tells it from the others.
+func jobName(job *cluster.Job) string {
+	if job.ParentID != "" && job.ProjectName() != "" {
+		return job.DisplayName() + strings.TrimPrefix(job.ID, job.ParentID)
+	}
+	return job.DisplayName()
+}
+
+// jobName returns the ID of a job that cannot be read.
+func (pr *pageRequest) jobName(ctx context.Context, key cluster.JobKey) string {
+	job, _, err := pr.Job(ctx, key.ID, api.Query{Stale: true, Namespace: key.Namespace})
+	if err != nil {
+		return key.ID
+	}
+	return jobName(job)
+}
+
+// LaunchName is like jobName for one of the job's launches.
+func (p jobPage) LaunchName(id string) string { return p.Name + strings.TrimPrefix(id, p.Job.ID) }
+
+// sectionOf returns the navigation entry for the pages of a job and its allocations.
+func sectionOf(job *cluster.Job) string {
+	if job.ProjectName() != "" {
+		return "applications"
+	}
+	return "jobs"
 }
 
 func newAllocRow(a *api.AllocListStub) allocRow {
-	i := allocRow{ID: a.ID, Name: a.Name, JobID: a.JobID, Namespace: a.Namespace, Node: a.NodeName, NodeID: a.NodeID, Version: a.JobVersion, Since: a.CreateTime, Condition: cluster.ConditionHealthy}
+	i := allocRow{ID: a.ID, Name: a.Container(""), JobID: a.JobID, Namespace: a.Namespace, Node: a.NodeName, NodeID: a.NodeID, Version: a.JobVersion, Since: a.CreateTime, Condition: cluster.ConditionHealthy}
 	for _, t := range a.TaskStates {
 		i.Restarts += int(t.Restarts)
 		if !t.StartedAt.IsZero() {
@@ -453,7 +483,7 @@ func newDeploymentSection(d *cluster.Deployment) *deploymentSection {
 var actionNotices = map[string]string{
 	"scaled": "Scaling the group.", "stopped": "Stopping the job.", "started": "Starting the job.",
 	"reverted": "Reverting to the earlier version.", "promoted": "The canaries were promoted.", "failed": "The deployment was marked as failed.",
-	"submitted": "The job was submitted.", "restarted": "Restarting the tasks.", "replaced": "Rescheduling the allocation.", "signalled": "The signal was sent.",
+	"submitted": "The job was submitted.", "restarted": "Restarting the tasks.", "replaced": "Rescheduling it.", "signalled": "The signal was sent.",
 	"launched": "The job was launched.", "removed": "The job was purged.", "drained": "Draining the node.", "kept": "The drain was canceled.",
 	"eligible": "The node is eligible for scheduling.", "ineligible": "The node is ineligible for scheduling.",
 }

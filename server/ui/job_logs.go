@@ -128,7 +128,7 @@ func (pr *pageRequest) logSearch(ctx context.Context, s logSelection) (search ap
 		chosen = s.Job
 		if project, _, err := pr.Project(ctx, s.Project, q); err == nil {
 			for _, service := range project.Services {
-				names[service.JobID], jobIDs = service.Name, append(jobIDs, service.JobID)
+				names[service.JobID], jobIDs = s.Project+"/"+service.Name, append(jobIDs, service.JobID)
 			}
 		}
 	}
@@ -161,6 +161,7 @@ func (pr *pageRequest) logSearch(ctx context.Context, s logSelection) (search ap
 type logsPage struct {
 	logSelection
 	Owner                  pageLink // the job or project
+	Noun                   string   // for a source of lines
 	Choices                []logChoice
 	SinceField, UntilField string
 	Rows                   []logRow
@@ -199,6 +200,13 @@ func showLogs(v *pageRequest) error {
 		return err
 	}
 	p, info := newLogsPage(s)
+	if s.Project == "" {
+		p.Owner.Label = v.jobName(ctx, cluster.JobKey{Namespace: s.Namespace, ID: s.Job})
+		info.title = "Logs of " + p.Owner.Label
+	}
+	if p.Noun = "allocation"; p.Owner.Label != s.Job {
+		p.Noun, info.section = "container", "applications"
+	}
 	pager := logPager{open: func(search api.LogSearch) (logResults, error) { return v.searchLogs(ctx, s.Namespace, search) }}
 	pager.search, p.Choices = v.logSearch(ctx, s)
 	w, err := readLogWindow(&pager, q)
@@ -227,7 +235,7 @@ func newLogsPage(s logSelection) (logsPage, pageInfo) {
 		Owner: pageLink{s.Job, api.JobPage(cluster.JobKey{Namespace: s.Namespace, ID: s.Job})}}
 	all, section := api.LogPage{Namespace: s.Namespace, Job: s.Job}, "jobs"
 	if s.Project != "" {
-		p.Owner, all, section = projectKey{s.Project, s.Namespace}.link(), api.LogPage{Namespace: s.Namespace, Project: s.Project}, "projects"
+		p.Owner, all, section = projectKey{s.Project, s.Namespace}.link(), api.LogPage{Namespace: s.Namespace, Project: s.Project}, "applications"
 	}
 	p.Unfiltered, p.IsFiltered = all.Path(), all.Path() != p.Base
 	if !s.Since.IsZero() {

@@ -152,7 +152,7 @@ func TestProjectLogNamesItsServices(t *testing.T) {
 	p.Services = append(p.Services, api.ProjectService{Name: "worker", JobID: "shop-worker"})
 	w.responses["GET /v1/job/shop-worker"] = cluster.Errorf(cluster.CodeNotFound, "job not found")
 	w.serveLogs([]api.LogLine{{Source: webLog, Time: 1, Text: "hello"}})
-	w.wantPage(w.get(shopPage+"/log").Header().Get("Location"), "All services", ">web</option>", ">web[0]<", "hello")
+	w.wantPage(w.get(shopPage+"/log").Header().Get("Location"), "All services", ">shop/web</option>", ">web[0]<", "hello")
 	if sent := w.sent["GET "+api.LogsSearch.Path]; !strings.Contains(sent, "namespace=prod&project=kube.shop") {
 		t.Errorf("searched with %s", sent)
 	}

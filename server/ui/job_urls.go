@@ -44,7 +44,7 @@ func (pr *pageRequest) publicURLs(ctx context.Context, job *cluster.Job) []publi
 		return nil
 	}
 	if err == nil {
-		ctx, cancel := context.WithTimeout(ctx, usageTimeout)
+		ctx, cancel := pr.withUsageTimeout(ctx)
 		defer cancel()
 		states, errs := pr.ingressStates(ctx, nodes[:1]) // all have the same routes
 		if errs[0] == nil {

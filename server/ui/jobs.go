@@ -47,7 +47,7 @@ func showJobs(v *pageRequest) error {
 	p := jobListPage{MayRun: may, All: len(all), Find: strings.TrimSpace(q.Get("find")), Show: q.Get("show"), Counts: map[string]int{}, Notice: actionNotices[q.Get("done")]}
 	for _, j := range all {
 		p.Namespaces = p.Namespaces || j.Namespace != all[0].Namespace
-		if p.Find != "" && !strings.Contains(strings.ToLower(j.ID+"@"+j.Namespace+" "+j.Name), strings.ToLower(p.Find)) {
+		if p.Find != "" && !strings.Contains(strings.ToLower(j.ID+"@"+j.Namespace+" "+j.Name+" "+j.DisplayName), strings.ToLower(p.Find)) {
 			continue
 		}
 		line := jobRow{JobCondition: j, State: jobStatusText(&j), Kind: jobKind(&j)}
@@ -80,7 +80,7 @@ func jobCategory(j *api.JobCondition) string {
 
 // jobStatusText returns the job's condition text without its name.
 func jobStatusText(j *api.JobCondition) string {
-	return capitalize(strings.TrimPrefix(trimName(j.Text, j.ID), "is "))
+	return capitalize(strings.TrimPrefix(trimName(trimName(j.Text, j.ID), j.DisplayName), "is "))
 }
 
 // jobKind returns the job's type label, or "" for a service job.

@@ -100,7 +100,7 @@ func showNode(v *pageRequest) error {
 	})
 	var stats *cluster.HostStats
 	wg.Go(func() {
-		ctx, cancel := context.WithTimeout(ctx, usageTimeout)
+		ctx, cancel := v.withUsageTimeout(ctx)
 		defer cancel()
 		stats = v.nodeStats(ctx, id, node.Status)
 	})

@@ -84,7 +84,7 @@ func newNodeLoad(has *cluster.NodeResources, system *cluster.NodeReserved, load 
 
 const (
 	nodesPerPage = 50
-	// usageTimeout is how long a page waits for the current usage of nodes.
+	// usageTimeout is how long a refresh of a page waits for the current usage of nodes.
 	usageTimeout = 1500 * time.Millisecond
 )
 
@@ -147,8 +147,7 @@ func showNodes(v *pageRequest) error {
 	shown, p.Prev, p.Next = paginate(shown, nodesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
 
 	loadOf := v.nodeLoads(ctx)
-	statsCtx, cancelStats := context.WithTimeout(ctx, usageTimeout)
-	defer cancelStats()
+	statsCtx, done := v.withUsageTimeout(ctx)
 	p.Nodes = make([]nodeRow, len(shown))
 	var requests sync.WaitGroup // all at once, so that silent nodes do not delay the others
 	for i, n := range shown {
@@ -171,5 +170,6 @@ func showNodes(v *pageRequest) error {
 		})
 	}
 	requests.Wait()
+	done()
 	return v.render("nodes", pageInfo{title: "Nodes", section: "nodes", topics: []string{api.TopicNode, api.TopicAllocation}, index: meta.Index}, p)
 }

@@ -1,4 +1,4 @@
-// This file implements the cluster overview page.
+// This file implements the home page.
 
 package ui
 
@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// overviewPage is the start page, with the cluster's health and its issues.
+// overviewPage is the home page, with the cluster's health, its issues and its applications.
 type overviewPage struct {
 	Condition    cluster.Condition
 	Headline     string
@@ -33,8 +33,8 @@ type overviewPage struct {
 	Ready        int // ready and eligible nodes
 	AllNodes     int
 	Servers      []serverCard
-	Jobs         int // that are not stopped
-	Allocs       int // running
+	Applications applicationList
+	MayDeploy    bool
 	Events       []eventRow
 
 	restricted bool // the user is denied the node list
@@ -56,6 +56,7 @@ type nodeCard struct {
 // jobOnNode counts a job's allocations on a node.
 type jobOnNode struct {
 	Namespace, ID string
+	DisplayName   string // "" outside a project
 	Running       int
 	Starting      int // pending
 	Unknown       int // on a node that is down
@@ -86,8 +87,10 @@ func showCluster(v *pageRequest) error {
 	var backup *api.KeptBackup
 	var events []eventRow
 	var impact *impactSummary
+	var applications applicationList
+	var mayDeploy bool
 	var meta api.Meta
-	var viewErr, nodesErr, jobsErr, problemsErr error
+	var viewErr, nodesErr, jobsErr, problemsErr, applicationsErr error
 	everywhere := api.Query{Stale: true, Namespace: cluster.AllNamespaces}
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -107,6 +110,8 @@ func showCluster(v *pageRequest) error {
 	wg.Go(func() { problems, problemsErr = v.Problems(ctx, api.Query{Stale: true}) })
 	wg.Go(func() { access, _ = v.Access(ctx) })     // older servers lack this route
 	wg.Go(func() { backup, _ = v.KeptBackup(ctx) }) // likewise
+	wg.Go(func() { applications, applicationsErr = v.applications(ctx, false) })
+	wg.Go(func() { mayDeploy, _ = v.May(ctx, api.SubmitJob, cluster.AllNamespaces, "") })
 	wg.Go(func() { events = v.recentEvents(ctx, "", 12) })
 	wg.Wait()
 	if viewErr != nil && jobsErr != nil {
@@ -122,11 +127,8 @@ func showCluster(v *pageRequest) error {
 	}
 	p.addNodes(nodes, loads)
 	p.addProblems(problems, problemsErr, nodes)
-	for _, j := range jobs {
-		if !j.Stop {
-			p.Jobs++
-		}
-	}
+	p.Applications, p.MayDeploy = applications, mayDeploy
+	p.nameServices(jobs)
 	if access != nil && !access.Closed {
 		p.Notes = append(p.Notes, issue{Title: "Authentication is not required", Text: "Every local user and task on a cluster node has nearly full access to the API. To require authentication:", Command: "cluster access close"})
 	}
@@ -134,11 +136,37 @@ func showCluster(v *pageRequest) error {
 		p.Notes = append(p.Notes, issue{Title: "The cluster state is not backed up", Text: "No snapshot has been saved. To save one to a file:", Command: "cluster operator snapshot save FILE"})
 	}
 	p.summarize()
-	if cluster.CodeOf(jobsErr) == cluster.CodeForbidden || len(jobs) == 0 && v.hasJobs(ctx) {
+	if cluster.CodeOf(jobsErr) == cluster.CodeForbidden || cluster.CodeOf(applicationsErr) == cluster.CodeForbidden || len(jobs) == 0 && v.hasJobs(ctx) {
 		p.markJobsHidden()
 	}
 	topics := []string{api.TopicJob, api.TopicAllocation, api.TopicDeployment, api.TopicNode}
-	return v.render("cluster", pageInfo{title: "Cluster", section: "cluster", topics: topics, index: meta.Index}, p)
+	return v.render("cluster", pageInfo{title: "Applications", section: "applications", topics: topics, index: meta.Index}, p)
+}
+
+// nameServices gives the jobs of projects their names there, on the nodes' cards and in the events.
+func (p *overviewPage) nameServices(jobs []api.JobCondition) {
+	names := map[cluster.JobKey]string{}
+	for _, j := range jobs {
+		if j.DisplayName != "" {
+			names[cluster.JobKey{Namespace: j.Namespace, ID: j.ID}] = j.DisplayName
+		}
+	}
+	for _, card := range p.Nodes {
+		for i, j := range card.Jobs {
+			card.Jobs[i].DisplayName = names[cluster.JobKey{Namespace: j.Namespace, ID: j.ID}]
+		}
+	}
+	for _, e := range p.Events { // a removed job is only there
+		if e.service != "" {
+			names[e.job] = e.service
+		}
+	}
+	for i := range p.Events {
+		if e := &p.Events[i]; names[e.job] != "" {
+			e.Subject = strings.Replace(e.Subject, "job "+e.job.ID, "service "+names[e.job], 1)
+			e.Subject = strings.Replace(e.Subject, " "+e.job.ID, " "+names[e.job], 1)
+		}
+	}
 }
 
 // withParams replaces the query's route-specific parameters with alternating names and values.
@@ -212,7 +240,6 @@ func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) 
 	held := make(map[cluster.ID]*api.NodeLoad, len(loads))
 	for i := range loads {
 		held[loads[i].NodeID] = &loads[i]
-		p.Allocs += loads[i].Running
 	}
 	p.AllNodes = len(nodes)
 	for i := range nodes {

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -36,6 +37,10 @@ func (test *testUI) wantPage(path string, texts ...string) {
 var errDenied = cluster.Errorf(cluster.CodeForbidden, "Permission denied")
 
 func TestNodeListShowsUsedBesideReserved(t *testing.T) {
+	synctest.Test(t, testNodeListShowsUsedBesideReserved)
+}
+
+func testNodeListShowsUsedBesideReserved(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET "+api.NodesList.Path] = []api.NodeListStub{}
 	w.wantPage("/ui/clients", "No nodes")
@@ -164,7 +169,9 @@ func TestRunNowAsksBeforeOverlapping(t *testing.T) {
 	w.wantPage("/ui/jobs/x@default", "Run now…", "x/periodic-1 has not finished", "Run anyway", "!>Run now<")
 }
 
-func TestJobPageShowsURLsAndImages(t *testing.T) {
+func TestJobPageShowsURLsAndImages(t *testing.T) { synctest.Test(t, testJobPageShowsURLsAndImages) }
+
+func testJobPageShowsURLsAndImages(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET /v1/job/x"] = &cluster.Job{ID: "x", Namespace: "default", TaskGroups: []cluster.TaskGroup{{Name: "web",
 		Services: []cluster.Service{{Name: "shop", Tags: []string{"ingress.host=shop.example.org"}}},

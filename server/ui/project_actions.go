@@ -19,7 +19,8 @@ var projectNotices = map[string]string{
 	"checked": "The check has finished.", "checking": "The check is still running.", "paused": "Automatic syncs and image updates are paused.",
 	"resumed": "Automatic syncs and image updates are resumed.", "stop": "Stopping the project.", "start": "Starting the project.",
 	"rollback": "Rolling back the project. Its data is not restored.", "remove": "The project was removed. Its volumes were kept.",
-	"forgotten": "The project’s settings were removed. Its jobs keep running.", "saved": "The settings were saved.",
+	"forgotten": "The project’s settings were removed. Its services keep running.", "saved": "The settings were saved.",
+	"restarted": "Restarting the container.",
 }
 
 // jobChangeTimeout limits an action that changes a project's jobs one after another.
@@ -90,10 +91,10 @@ func (pr *pageRequest) changeProjectJobs(key projectKey, action string) (err err
 	}
 	switch {
 	case err != nil: // the error page would claim that nothing was changed
-		return pr.render("result", pageInfo{title: "Request failed", section: "projects", status: statusOf(err)},
+		return pr.render("result", pageInfo{title: "Request failed", section: "applications", status: statusOf(err)},
 			resultPage{Title: "The action has not completed", Text: capitalize(err.Error()), Failed: true, Next: next})
 	case len(change.Warnings) > 0:
-		return pr.renderResult("projects", resultPage{Title: key.Name, Text: projectNotices[action], Warnings: change.Warnings, Next: next})
+		return pr.renderResult("applications", resultPage{Title: key.Name, Text: projectNotices[action], Warnings: change.Warnings, Next: next})
 	}
 	return pr.redirect(next.URL + "?done=" + action)
 }
@@ -117,6 +118,7 @@ func (pr *pageRequest) removeProject(ctx context.Context, key projectKey) (*api.
 type rollbackPage struct {
 	projectKey
 	*api.ProjectChange
+	Names serviceNames
 }
 
 // showRollback previews the rollback to ?revision.
@@ -129,12 +131,12 @@ func showRollback(v *pageRequest) error {
 	if cluster.CodeOf(err) == cluster.CodeRejected { // such as when its secret values are gone
 		revisions, _, _ := v.ProjectRevisions(ctx, key.Name, key.query())
 		if at := slices.IndexFunc(revisions, func(r api.ProjectRevision) bool { return r.Number == revision && r.UploadID != "" }); at >= 0 {
-			return v.renderResult("projects", resultPage{Title: "Cannot roll back " + key.Name, Text: capitalize(err.Error()), Failed: true,
+			return v.renderResult("applications", resultPage{Title: "Cannot roll back " + key.Name, Text: capitalize(err.Error()), Failed: true,
 				Next: pageLink{"Edit revision " + strconv.Itoa(revision), key.Address() + "/edit?upload=" + url.QueryEscape(revisions[at].UploadID)}})
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return v.render("rollback", pageInfo{title: "Roll back " + key.Name, section: "projects"}, rollbackPage{key, change})
+	return v.render("rollback", pageInfo{title: "Roll back " + key.Name, section: "applications"}, rollbackPage{key, change, v.readServiceNames(ctx, key)})
 }

@@ -62,7 +62,7 @@ func (pr *pageRequest) renderEditor(ctx context.Context, p editorPage) error {
 	}
 	pr.addEditorFields(ctx, &p)
 	_ = p.bind(nil) // only submitted values can be invalid
-	return pr.render("editor", pageInfo{title: p.Title, section: "projects"}, p)
+	return pr.render("editor", pageInfo{title: p.Title, section: "applications"}, p)
 }
 
 func showEditor(v *pageRequest) error {
@@ -72,6 +72,7 @@ func showEditor(v *pageRequest) error {
 }
 
 // showStoredSource opens the editor with the source of ?run, with ?upload, or else with the deployed one.
+// If that is not stored, it says where it is.
 func showStoredSource(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -90,6 +91,12 @@ func showStoredSource(v *pageRequest) error {
 		if err != nil {
 			return err
 		}
+		if uploadID == "" && project.Source != api.SourceUpload {
+			return v.renderSourceLocation(ctx, p.projectKey, project)
+		}
+		if r := v.readLastCLIDeployment(ctx, p.projectKey); r != nil && uploadID == "" {
+			p.Notice = "This is the stored source. What runs now was deployed by " + r.By + " from " + cmp.Or(r.Location, "the CLI") + "."
+		}
 		if project.Settings != nil {
 			p.prune, p.allow = project.Settings.Prune, convertStrings[string](project.Settings.Allow)
 		}
@@ -97,7 +104,7 @@ func showStoredSource(v *pageRequest) error {
 	upload, err := v.ProjectUpload(ctx, p.Name, uploadID, p.query())
 	if cluster.CodeOf(err) == cluster.CodeForbidden {
 		return cluster.Errorf(cluster.CodeForbidden, "The stored source can contain secrets, so opening it requires permission to read the variable %s "+
-			"and the variables of the project’s jobs. You can still paste a new source on the Projects page.", api.ProjectVariablePath(p.Name))
+			"and the variables of the project’s jobs. You can still paste a new source with Deploy a project.", api.ProjectVariablePath(p.Name))
 	}
 	if err != nil {
 		return err
@@ -129,7 +136,7 @@ func planUpload(v *pageRequest) error {
 		}
 	}
 	p.Error = capitalize(err.Error())
-	return v.render("editor", pageInfo{title: p.Title, section: "projects", status: statusOf(err)}, p)
+	return v.render("editor", pageInfo{title: p.Title, section: "applications", status: statusOf(err)}, p)
 }
 
 // request returns the run that plans the submitted source.

@@ -23,6 +23,7 @@ type projectRunPage struct {
 	Problems               []sourceProblem
 	Steps                  []planStep
 	Services               []api.ProjectService // set after a deployment
+	Names                  serviceNames         // set if the run names jobs
 	MayChange, MayReadLogs bool
 	Applies                bool // see canApply
 }
@@ -108,6 +109,9 @@ func showProjectRun(v *pageRequest) error {
 	p := projectRunPage{projectKey: key, Run: run, Title: runTitle(run.Kind) + " of " + key.Name, Applies: canApply(run)}
 	p.MayChange, _ = v.May(ctx, api.SubmitJob, key.Namespace, "")
 	p.MayReadLogs, _ = v.May(ctx, api.ReadLogs, key.Namespace, "")
+	if len(run.Reverted)+len(run.Kept) > 0 {
+		p.Names = v.readServiceNames(ctx, key)
+	}
 	if run.Detail != nil {
 		var files map[string]string
 		if run.UploadID != "" && len(run.Detail.Problems) > 0 {
@@ -130,7 +134,7 @@ func showProjectRun(v *pageRequest) error {
 			p.Services = project.Services
 		}
 	}
-	return v.render("project_run", pageInfo{title: p.Title, section: "projects"}, p)
+	return v.render("project_run", pageInfo{title: p.Title, section: "applications"}, p)
 }
 
 func (pr *pageRequest) readRun(ctx context.Context, key projectKey, id string) (*api.ProjectRun, error) {

@@ -31,7 +31,7 @@ func addProject(v *pageRequest) error {
 	}
 	f := &projectForm{}
 	f.Create, f.Settings.Git = true, &api.GitSource{}
-	p := formPage{Title: "Add a project from Git", Parent: projectsLink, Submit: "Add project", Note: ownerNote,
+	p := formPage{Title: "Add a project from Git", Parent: applicationsLink, Submit: "Add project", Note: ownerNote,
 		Groups: []fieldGroup{{Fields: v.projectKeyFields(ctx, &f.key)}}}
 	return v.serveProjectForm(ctx, p, f)
 }
@@ -61,7 +61,7 @@ func (pr *pageRequest) serveProjectForm(ctx context.Context, p formPage, f *proj
 	} else if len(allowed) > 0 {
 		p.Note += " " + optInsLost(allowed)
 	}
-	return pr.serveForm("projects", p, func() error { return pr.saveProject(ctx, f) })
+	return pr.serveForm("applications", p, func() error { return pr.saveProject(ctx, f) })
 }
 
 func (pr *pageRequest) saveProject(ctx context.Context, f *projectForm) (err error) {
@@ -95,7 +95,7 @@ func (pr *pageRequest) saveProject(ctx context.Context, f *projectForm) (err err
 	if len(result.Copy)+len(result.Warnings) == 0 {
 		return pr.redirect(f.key.Address() + "?done=saved")
 	}
-	return pr.renderResult("projects", result)
+	return pr.renderResult("applications", result)
 }
 
 // groups returns the fields that apply to the project's source.

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
@@ -29,6 +30,7 @@ func (h *handler) projectRoutes() {
 	h.pages.Handle("GET /ui/projects/{project}", h.sharedPageHandler(showProject))
 	h.pages.Handle("POST /ui/projects/{project}/{action}", h.pageHandler(changeProject))
 	h.pages.Handle("GET /ui/projects/{project}/curves", h.pageHandler(showProjectHistory))
+	h.pages.Handle("GET /ui/projects/{project}/usage", h.sharedPageHandler(showProjectUsage))
 	h.pages.Handle("GET /ui/projects/{project}/edit", h.pageHandler(showStoredSource))
 	h.pages.Handle("GET /ui/projects/{project}/rollback", h.pageHandler(showRollback))
 	h.handleForm("/ui/projects/{project}/settings", editProject)
@@ -136,7 +138,11 @@ type projectPage struct {
 	Copy          []formField // the deploy key and the webhook's URL
 	Can           projectActions
 	MayReadLogs   bool
+	MayReadFiles  bool
+	Names         serviceNames
 	History       *historySection
+	Table         *serviceTable        // nil without services
+	Deployed      *api.ProjectRevision // the last deployment, if it was with the CLI
 }
 
 // projectActions are the actions that the user may take and that would change something.
@@ -168,10 +174,12 @@ func showProject(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
-	p := projectPage{Project: project, Address: key.Address(), Notice: projectNotices[v.URL.Query().Get("done")]}
+	p := projectPage{Project: project, Names: newServiceNames(project), Address: key.Address(), Notice: projectNotices[v.URL.Query().Get("done")]}
 	p.Revisions, _, _ = v.ProjectRevisions(ctx, key.Name, api.Query{Stale: true, Namespace: key.Namespace}) // optional
+	p.Deployed = lastCLIDeployment(p.Revisions)
 	p.Revisions, p.MoreRevisions = truncate(p.Revisions, maxRevisions)
 	p.MayReadLogs, _ = v.May(ctx, api.ReadLogs, key.Namespace, "")
+	p.MayReadFiles, _ = v.May(ctx, api.ReadFS, key.Namespace, "")
 	if may, _ := v.May(ctx, api.SubmitJob, key.Namespace, ""); may {
 		p.Can = actionsOf(project)
 	}
@@ -191,9 +199,12 @@ func showProject(v *pageRequest) error {
 		}
 		p.Issues = append(p.Issues, one)
 	}
-	p.History = v.embeddedHistory(ctx, v.projectSubject(key))
+	var wg sync.WaitGroup
+	wg.Go(func() { p.History = v.embeddedHistory(ctx, v.projectSubject(key)) })
+	wg.Go(func() { p.Table = v.serviceTable(ctx, key, project.Services, false) })
+	wg.Wait()
 	p.Copy = v.repositoryFields(key, project.DeployKey, project.HasWebhook)
-	return v.render("project", pageInfo{title: key.Name, section: "projects", topics: projectTopics, namespace: key.Namespace, index: meta.Index}, p)
+	return v.render("project", pageInfo{title: key.Name, section: "applications", topics: projectTopics, namespace: key.Namespace, index: meta.Index}, p)
 }
 
 // repositoryFields returns the values that a user enters at the Git host.

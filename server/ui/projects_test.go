@@ -237,7 +237,8 @@ func TestRunAJobLeadsComposeFilesToTheEditor(t *testing.T) {
 }
 
 func TestErrorsPointAtTheirLine(t *testing.T) {
-	w, _ := newProjectUI(t)
+	w, p := newProjectUI(t)
+	p.Source, p.Settings.Git = api.SourceUpload, nil
 	w.respond(api.ProjectRunRead, api.ProjectRun{ID: "r1", Kind: api.RunDiff, UploadID: "u1", Prune: true, ProjectRunResult: api.ProjectRunResult{State: api.RunRejected},
 		Detail: &api.ProjectRunDetail{Problems: []api.SourceProblem{{File: "b.yaml", Line: 4, Text: "bad port", Fatal: true}, {File: "a.yaml", Line: 99}, {File: "c.yaml", Line: 1}}}})
 	w.respond(api.ProjectUploadRead, api.ProjectUpload{Files: map[string]string{"a.yaml": "x", "b.yaml": "one\ntwo\nthree\nfour\n"}, Env: map[string]string{"A": "b"}})

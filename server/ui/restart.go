@@ -16,10 +16,12 @@ import (
 
 // restartPage streams the progress of a job's restart until the last allocation is running again.
 type restartPage struct {
-	ID, Address string
-	Allocs      int
-	AtOnce      int
-	Here        string // a placeholder that marks where the steps are written
+	Name   string
+	Back   pageLink
+	Noun   string // for what restarts
+	Allocs int
+	AtOnce int
+	Here   string // a placeholder that marks where the steps are written
 }
 
 // restartStep is one line of progress.
@@ -42,13 +44,21 @@ func restartJob(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
+	p := restartPage{Name: v.jobName(v.Context(), key), Noun: "allocation", AtOnce: max(1, int(atOnce)), Here: rand.Text()}
+	p.Back = pageLink{p.Name, jobURL(key.Namespace, key.ID)}
+	section := "jobs"
+	if project, _, found := strings.Cut(p.Name, "/"); found && p.Name != key.ID {
+		if p.Noun, section = "container", "applications"; v.PostFormValue("from") == "project" {
+			p.Back = projectKey{project, key.Namespace}.link()
+		}
+	}
 	var how api.Restart
 	all := how.Choose(stubs)
 	if len(all) == 0 {
-		return cluster.Errorf(cluster.CodeConflict, "Job %s has no running allocations to restart.", key.ID)
+		return cluster.Errorf(cluster.CodeConflict, "Cannot restart %s: it has no running %ss.", p.Name, p.Noun)
 	}
-	p := restartPage{ID: key.ID, Address: jobURL(key.Namespace, key.ID), Allocs: len(all), AtOnce: max(1, int(atOnce)), Here: rand.Text()}
-	f := layout{Title: "Restart " + key.ID, Section: "jobs", Here: p.Address, Page: p}
+	p.Allocs = len(all)
+	f := layout{Title: "Restart " + p.Name, Section: section, Here: p.Back.URL, Page: p}
 	if v.token != "" {
 		f.User = "Signed in"
 	}
@@ -71,10 +81,10 @@ func restartJob(v *pageRequest) error {
 		v.w.Write(stripControlChars(line.Bytes()))
 		control.Flush()
 	}
-	last := restartStep{Condition: cluster.ConditionHealthy, Text: "All allocations restarted"}
+	last := restartStep{Condition: cluster.ConditionHealthy, Text: "All " + p.Noun + "s restarted"}
 	for batch := range slices.Chunk(all, p.AtOnce) {
 		if !v.restartBatch(how, batch, report) {
-			last = restartStep{Condition: cluster.ConditionUnhealthy, Text: "Restart aborted: the remaining allocations were not restarted"}
+			last = restartStep{Condition: cluster.ConditionUnhealthy, Text: "Restart aborted: the remaining " + p.Noun + "s were not restarted"}
 			break
 		}
 	}
@@ -88,9 +98,9 @@ func (pr *pageRequest) restartBatch(how api.Restart, batch []api.AllocListStub, 
 	problems := make([]error, len(batch))
 	var group sync.WaitGroup
 	for i, a := range batch {
-		report(restartStep{Condition: cluster.ConditionChanging, Name: a.Name, ID: a.ID, Text: "restarting on " + a.NodeName})
+		report(restartStep{Condition: cluster.ConditionChanging, Name: a.Container(""), ID: a.ID, Text: "restarting on " + a.NodeName})
 		group.Go(func() {
-			s := restartStep{Condition: cluster.ConditionHealthy, Name: a.Name, ID: a.ID, Text: "is running again"}
+			s := restartStep{Condition: cluster.ConditionHealthy, Name: a.Container(""), ID: a.ID, Text: "is running again"}
 			if problems[i] = pr.Restart(pr.Context(), how, a); problems[i] != nil {
 				s.Condition, s.Text = cluster.ConditionUnhealthy, "failed to restart: "+problems[i].Error()
 			}

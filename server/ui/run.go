@@ -91,6 +91,9 @@ func showRun(v *pageRequest) error {
 		if err != nil {
 			return err
 		}
+		if project := job.ProjectName(); project != "" { // its job file is generated
+			return v.redirect(api.ProjectPage(key.Namespace, project) + "/edit")
+		}
 		source, _, err := v.JobSubmission(ctx, key.ID, job.Version, q)
 		if err != nil {
 			return err

@@ -102,7 +102,7 @@ var searchContexts = []struct {
 		return searchResult{Name: m.ID, Link: "/ui/clients/" + m.Scope[0], Where: m.Scope[0][:min(8, len(m.Scope[0]))]}
 	}},
 	{"vars", "Variables", namespacedResult(variableURL)},
-	{"allocs", "Allocations", func(m api.FuzzyMatch) searchResult {
+	{"allocs", "Containers and allocations", func(m api.FuzzyMatch) searchResult {
 		if len(m.Scope) < 2 {
 			return searchResult{}
 		}
@@ -111,7 +111,7 @@ var searchContexts = []struct {
 		if state := cmp.Or(words[m.Status], m.Status); state != "" {
 			where = append(where, state)
 		}
-		return searchResult{Name: m.ID, Link: "/ui/allocations/" + m.Scope[1], Where: strings.Join(where, ", ")}
+		return searchResult{Name: cmp.Or(m.DisplayName, m.ID), Link: "/ui/allocations/" + m.Scope[1], Where: strings.Join(where, ", ")}
 	}},
 	{"images", "Images", func(m api.FuzzyMatch) searchResult {
 		if len(m.Scope) < 2 {
@@ -127,7 +127,7 @@ func namespacedResult(at func(namespace, id string) string) func(api.FuzzyMatch)
 		if len(m.Scope) < 2 {
 			return searchResult{}
 		}
-		found := searchResult{Name: m.ID, Link: at(m.Scope[0], m.Scope[1])}
+		found := searchResult{Name: cmp.Or(m.DisplayName, m.ID), Link: at(m.Scope[0], m.Scope[1])}
 		if m.Scope[0] != cluster.DefaultNamespace {
 			found.Where = "in " + m.Scope[0]
 		}

@@ -100,14 +100,15 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 
 // layout is the data of the layout that surrounds every page.
 type layout struct {
-	Title     string
-	Section   string // the active navigation entry
-	User      string // the signed-in user, or ""
-	Here      string // the page's own URL
-	Changes   string // the URL of its change stream, or "" for a static page
-	Index     uint64 // of the state that the page shows
-	IsRefresh bool   // the script is refreshing an open page, which needs no style sheet
-	Page      any
+	Title      string
+	Section    string // the active navigation entry
+	User       string // the signed-in user, or ""
+	Here       string // the page's own URL
+	Changes    string // the URL of its change stream, or "" for a static page
+	Index      uint64 // of the state that the page shows
+	IsRefresh  bool   // the script is refreshing an open page, which needs no style sheet
+	Incomplete bool   // the script is to refresh the page at once
+	Page       any
 }
 
 // pageInfo is a page's title, navigation entry and change subscription.
@@ -121,7 +122,7 @@ type pageInfo struct {
 
 // render renders a page with the user's name and live updates.
 func (pr *pageRequest) render(name string, l pageInfo, page any) error {
-	f := layout{Title: l.title, Section: l.section, Here: pr.URL.RequestURI(), Index: l.index, Page: page}
+	f := layout{Title: l.title, Section: l.section, Here: pr.URL.RequestURI(), Index: l.index, Incomplete: pr.incomplete.Load(), Page: page}
 	if len(l.topics) > 0 {
 		f.Changes = changesURL(l)
 	}

@@ -11,7 +11,7 @@ import (
 var pageData = map[string]any{
 	"audit": &auditPage{}, "images": &imageListPage{}, "impact": &impactPage{}, "nodes": &nodeListPage{}, "token_created": &createdTokenPage{}, "token_new": &newTokenPage{},
 	"access": &accessPage{}, "certificates": &certificateListPage{}, "cluster": &overviewPage{}, "charts": &chartsPage{}, "history": &historyPage{}, "drain": &drainPage{}, "error": &errorPage{},
-	"backup_files": &backupFilesPage{}, "file": &filePage{}, "files": &filesPage{}, "ingress": &ingressPage{}, "alloc": &allocPage{}, "job": &jobPage{}, "jobs": &jobListPage{}, "node": &nodePage{},
+	"usage": &usagePage{}, "source": &sourcePage{}, "volume_files": &volumeFilesPage{}, "file": &filePage{}, "files": &filesPage{}, "ingress": &ingressPage{}, "alloc": &allocPage{}, "job": &jobPage{}, "jobs": &jobListPage{}, "node": &nodePage{},
 	"redirect": new(string), "policy": &policyPage{}, "restart": &restartPage{}, "run": &runPage{}, "search": &searchPage{}, "service": &servicePage{}, "services": &serviceListPage{},
 	"signin": &signInPage{}, "terminal": &terminalPage{}, "variable": &variablePage{}, "variable_new": &newVariablePage{}, "variables": &variableListPage{},
 	"volume": &volumePage{}, "volumes": &volumeListPage{}, "logs": &logsPage{},

@@ -13,11 +13,13 @@ import (
 // terminalPage is a shell in a task. It uses xterm.js, which no other page loads.
 type terminalPage struct {
 	allocRow
-	Address string // URL of the allocation's page
-	Task    string // the shell's task, or "" if none is running
-	Tasks   []string
-	Line    string // URL of the shell's WebSocket
-	Keys    []keyOption
+	Address   string // URL of the allocation's page
+	Task      string // the shell's task, or "" if none is running
+	Tasks     []logChoice
+	InProject bool
+	Command   string // opens the same shell with the CLI
+	Line      string // URL of the shell's WebSocket
+	Keys      []keyOption
 }
 
 // keyOption is an on-screen key or a signal that the user can send.
@@ -47,7 +49,7 @@ func showTerminal(v *pageRequest) error {
 	if may, err := v.May(ctx, api.AllocExec, a.Namespace(), a.JobID()); err != nil {
 		return err
 	} else if !may {
-		return cluster.Errorf(cluster.CodeForbidden, "Opening a terminal in job %s requires the alloc-exec capability.", a.JobID())
+		return cluster.Errorf(cluster.CodeForbidden, "Opening a terminal in %s requires the alloc-exec capability.", jobName(a.Job))
 	}
 	stub := api.StubOf(a)
 	p := terminalPage{allocRow: newAllocRow(&stub), Address: api.AllocationPage(a.ID), Keys: screenKeys}
@@ -57,7 +59,7 @@ func showTerminal(v *pageRequest) error {
 		if t.State != cluster.TaskRunning {
 			continue
 		}
-		p.Tasks = append(p.Tasks, t.Name)
+		p.Tasks = append(p.Tasks, logChoice{taskLabel(a, t.Name), t.Name})
 		if g := a.Group(); first == "" && g != nil && g.Task(t.Name) != nil && g.Task(t.Name).Lifecycle == nil {
 			first = t.Name
 		}
@@ -70,11 +72,16 @@ func showTerminal(v *pageRequest) error {
 	case first != "":
 		p.Task = first
 	default:
-		p.Task = p.Tasks[0]
+		p.Task = p.Tasks[0].Value
+	}
+	p.Command = "cluster alloc exec " + a.ID.String() + " sh"
+	if p.InProject = a.Job.ProjectName() != ""; p.InProject {
+		p.Name = a.ContainerName(p.Task)
+		p.Command = everydayCommand("exec", a.Namespace(), p.Name) + " sh"
 	}
 	p.Line = p.Address + "/shell?" + url.Values{"task": {p.Task}, "namespace": {a.Namespace()}}.Encode()
 	v.w.Header().Set("Content-Security-Policy", terminalCSP)
-	return v.render("terminal", pageInfo{title: "Terminal in " + a.Name(), section: "jobs"}, p)
+	return v.render("terminal", pageInfo{title: "Terminal in " + p.Name, section: sectionOf(a.Job)}, p)
 }
 
 // openShell connects the browser's WebSocket to api.AllocCommand. It checks the origin, because any

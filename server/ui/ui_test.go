@@ -58,6 +58,8 @@ func (test *testUI) populate() {
 		"GET /v1/client/fs/ls/" + one.ID.String():    filled[[]cluster.FileEntry](),
 		"GET /v1/node/" + one.ID.String():            api.ViewOf(&machine),
 		"GET " + api.JobsConditions.Path:             []api.JobCondition{job},
+		"GET " + api.ApplicationsList.Path:           api.ApplicationList{Applications: filled[[]api.Application](), Matches: 1, Total: 1},
+		"GET " + api.ApplicationsUsage.Path:          filled[api.Usage](),
 		"GET " + api.NodesList.Path:                  []api.NodeListStub{node},
 		"GET " + api.ProblemsList.Path:               filled[api.ProblemList](),
 		"GET " + api.NodesImpact.Path:                filled[[]api.NodeImpact](),
@@ -79,7 +81,7 @@ var editable, bidiOverride = regexp.MustCompile(`(?s)<textarea.*?</textarea>`), 
 func TestUserTextIsEscaped(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()
-	telling := []string{"/ui/", "/ui/allocations/" + cluster.ID{7}.String(), "/ui/clients/" + cluster.ID{7}.String(), "/ui/jobs/x@default",
+	telling := []string{"/ui/", "/ui/usage", "/ui/allocations/" + cluster.ID{7}.String(), "/ui/clients/" + cluster.ID{7}.String(), "/ui/jobs/x@default",
 		impactURL, nodeImpactURL(cluster.ID{7}),
 		"/ui/services", "/ui/services/x@default", "/ui/ingress", "/ui/certificates", "/ui/variables", "/ui/variables/var/x@default", "/ui/access", "/ui/access/policies/x", "/ui/search?q=" + url.QueryEscape(hostileText)} // these show user text
 	for _, path := range append(telling, "/ui/jobs", "/ui/jobs?find="+url.QueryEscape(hostileText), "/ui/jobs?show="+url.QueryEscape(hostileText), "/ui/sign-in?to="+url.QueryEscape("/ui/"+hostileText),
@@ -270,7 +272,7 @@ func TestHiddenJobsAreNotReportedHealthy(t *testing.T) {
 	for _, jobs := range [][]api.JobListStub{{}, {{ID: "web"}}} {
 		w.responses["GET "+api.JobsList.Path] = jobs
 		pages := w.get("/ui/").Body.String() + w.get("/ui/jobs").Body.String()
-		for _, words := range []string{"Cluster is healthy", "No allocations.", "No jobs yet"} {
+		for _, words := range []string{"Cluster is healthy", "Nothing runs here.", "No jobs yet"} {
 			if strings.Contains(pages, words) != (len(jobs) == 0) {
 				t.Errorf("with %d jobs: want %q only if there are none, in\n%s", len(jobs), words, pages)
 			}

@@ -29,10 +29,10 @@ func (h *handler) volumeRoutes() {
 	h.pages.Handle("GET /ui/volumes/{volume}", h.pageHandler(showVolume))
 	h.pages.Handle("POST /ui/volumes/{volume}/backup", h.pageHandler(backUpVolume))
 	h.pages.Handle("POST /ui/volumes/{volume}/restore", h.pageHandler(restoreVolume))
-	for _, method := range []string{"GET", "POST"} { // POST carries the identity of an encrypted backup
-		h.pages.Handle(method+" /ui/volumes/{volume}/files", h.pageHandler(showBackupFiles))
-		h.pages.Handle(method+" /ui/volumes/{volume}/download", h.pageHandler(downloadBackupFile))
-	}
+	h.pages.Handle("GET /ui/volumes/{volume}/files", h.pageHandler(orBackup(showVolumeFiles, showBackupFiles)))
+	h.pages.Handle("GET /ui/volumes/{volume}/download", h.pageHandler(orBackup(downloadVolumeFile, downloadBackupFile)))
+	h.pages.Handle("POST /ui/volumes/{volume}/files", h.pageHandler(showBackupFiles)) // with the identity of an encrypted backup
+	h.pages.Handle("POST /ui/volumes/{volume}/download", h.pageHandler(downloadBackupFile))
 	h.pages.Handle("POST /ui/volumes/{volume}/release", h.pageHandler(releaseVolume))
 }
 
@@ -141,8 +141,9 @@ type volumePage struct {
 	TestSummary string // of Tests.Passed
 	Users       []allocRow
 	UsedBy      *allocRow // an allocation that prevents a restore, or nil
+	UsedByName  string    // such as "job db" or "shop/db"
 	MayChange   bool
-	MayBrowse   bool               // the files in its backups
+	MayBrowse   bool               // its files, and those in its backups
 	Stored      *api.StoredBackups // nil if the node was not asked or did not respond
 	Error       string             // why it did not respond
 	Due         int64              // of the next scheduled backup; 0 if unknown
@@ -227,6 +228,11 @@ func showVolume(v *pageRequest) error {
 		awaitsRestore := a.ClientStatus == cluster.ClientPending && view.IsRestoreTarget()
 		if p.Users = append(p.Users, row); !a.ClientStatus.Terminal() && !p.NodeLost && !awaitsRestore {
 			p.UsedBy = &row
+		}
+	}
+	if a := p.UsedBy; a != nil {
+		if p.UsedByName = v.jobName(ctx, cluster.JobKey{Namespace: a.Namespace, ID: a.JobID}); p.UsedByName == a.JobID {
+			p.UsedByName = "job " + a.JobID
 		}
 	}
 	if view.State == cluster.VolumeReady || view.Restore != nil {

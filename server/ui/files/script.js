@@ -147,6 +147,8 @@
 
   document.addEventListener("toggle", event => {
     if (late && !event.target.open) refresh();
+    if (!event.target.matches(openDialogs)) return;
+    for (const other of document.querySelectorAll(openDialogs)) other.open = other === event.target; // they share one place
   }, true);
 
   function state(text, words) {
@@ -184,6 +186,7 @@
     }
   });
   listen();
+  if ("incomplete" in body.dataset) refresh(); // a node was slow
 
   // An allocation's log follows new output, and can be paused and filtered.
   const followed = new Map(); // the AbortController of each followed log element
@@ -462,6 +465,7 @@
   // Search as you type. "/" focuses the field, the arrow keys move through the results, and Escape
   // closes them.
   const search = document.getElementById("search"), found = document.getElementById("found"), searchStatus = document.getElementById("search-status");
+  const menu = document.getElementById("more"); // it closes in the same ways
   const links = () => [...found.querySelectorAll("a")];
   let asked = 0, soon = 0;
   function close() {
@@ -495,6 +499,9 @@
       event.preventDefault();
       close();
       search.focus();
+    } else if (event.key === "Escape" && menu.open) {
+      menu.open = false;
+      menu.querySelector("summary").focus();
     } else if (event.key === "Escape" && !event.isComposing && !event.defaultPrevented) {
       const open = event.target === body ? document.querySelector(openDialogs) : event.target.closest(openDialogs);
       if (!open) return;
@@ -507,12 +514,12 @@
       all[Math.max(0, Math.min(all.length - 1, all.indexOf(document.activeElement) + (event.key === "ArrowDown" ? 1 : -1)))].focus();
     }
   });
-  document.addEventListener("focusin", event => {
-    if (!search.form.contains(event.target)) close();
-  });
-  document.addEventListener("click", event => {
-    if (!search.form.contains(event.target)) close();
-  });
+  for (const type of ["focusin", "click"]) {
+    document.addEventListener(type, event => {
+      if (!search.form.contains(event.target)) close();
+      if (!menu.contains(event.target)) menu.open = false;
+    });
+  }
 
   // Show the result of an action briefly, and not again when the user returns to the page.
   const here = new URL(location.href);
@@ -573,7 +580,7 @@
   });
 
   // Charts, usage, images and the audit log change without events, so poll them.
-  setInterval(async () => {
+  async function pollPart() {
     const old = document.querySelector("[data-refresh]");
     if (!old || document.hidden) return;
     try {
@@ -582,24 +589,33 @@
       if (next) morph(old, next);
       updateTimes();
     } catch { /* retry at the next interval */ }
-  }, 30000);
+  }
+  setInterval(pollPart, 30000);
+  if (document.querySelector("[data-refresh][data-pending]")) visible(0).then(pollPart); // a node was slow
 
   // A part with data-lazy is expensive, so a refresh has only a placeholder with data-pending. The part
-  // is then fetched from the URL in data-lazy, at most every 10 seconds.
-  (async function loadLazyParts() {
-    for (;;) {
-      const old = document.querySelector("[data-lazy]"), due = old && lazyOutdated;
-      if (due) {
-        lazyOutdated = false;
-        try {
-          const answer = await fetch(old.dataset.lazy, { credentials: "same-origin", signal: AbortSignal.timeout?.(refreshTimeout) });
-          morph(old, new DOMParser().parseFromString(await answer.text(), "text/html").getElementById(old.id));
-          updateTimes();
-        } catch {
-          lazyOutdated = true;
-        }
+  // is then fetched from the URL in data-lazy, at most every 10 seconds. Parts can share a URL.
+  async function loadLazyParts(url) {
+    try {
+      const answer = await fetch(url, { credentials: "same-origin", signal: AbortSignal.timeout?.(refreshTimeout) });
+      const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+      for (const old of document.querySelectorAll("[data-lazy]")) {
+        if (old.dataset.lazy !== url) continue;
+        const next = page.getElementById(old.id);
+        if (next) morph(old, next);
+        else lazyOutdated = true;
       }
-      await visible(due ? 10000 : 1000);
+      updateTimes();
+    } catch {
+      lazyOutdated = true;
+    }
+  }
+  (async () => {
+    for (;;) {
+      const urls = new Set(lazyOutdated ? [...document.querySelectorAll("[data-lazy]")].map(part => part.dataset.lazy) : []);
+      if (urls.size) lazyOutdated = false;
+      await Promise.all([...urls].map(loadLazyParts));
+      await visible(urls.size ? 10000 : 1000);
     }
   })();
 
