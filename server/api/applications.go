@@ -33,7 +33,7 @@ type Application struct {
 	Sync            ProjectSyncState `json:",omitempty"`
 	// HealthyServices counts those of TotalServices that are healthy or have completed.
 	HealthyServices, TotalServices int
-	URLs                           []string `json:",omitempty"` // of ingress routes, then of published ports
+	URLs                           []string `json:",omitempty"` // of ingress routes, then the ports of jobs without one
 	// Backups is nil if the caller may not read volumes.
 	Backups *ApplicationBackups `json:",omitempty"`
 }

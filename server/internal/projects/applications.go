@@ -93,8 +93,12 @@ func (a application) rank() int {
 func (v View) applicationURLs(jobs []*cluster.Job, ports map[string]string) []string {
 	var routes, published []string
 	for _, job := range jobs {
-		if !job.Stop {
-			routes, published = append(routes, routeURLs(job, ports)...), append(published, v.portURLs(job)...)
+		if job.Stop {
+			continue
+		}
+		own := routeURLs(job, ports)
+		if routes = append(routes, own...); len(own) == 0 { // otherwise its ports are usually only the route's backends
+			published = append(published, v.portURLs(job)...)
 		}
 	}
 	lists.SortStable(published, func(a, b string) int { // those for a browser first
