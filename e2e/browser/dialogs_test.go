@@ -10,19 +10,14 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// dialog opens the dialog of the first button with that label, checks that it fits the window and
-// has the confirm button, saves a screenshot, and closes it.
+// dialog opens the dialog of the first button with that label, checks the page's layout and that the
+// dialog has the confirm button, saves a screenshot, and closes it.
 func (p *tab) dialog(name, label, confirm string) {
 	p.t.Helper()
 	p.click(fmt.Sprintf(`(//main//summary[normalize-space()=%s])[1]`, xpathString(label)))
 	const form = `document.querySelector("details.dialog[open] > form")`
 	p.until("the button "+confirm, fmt.Sprintf(`%s?.querySelector("button").textContent.startsWith(%q)`, form, confirm))
-	if !get(p, chromedp.Evaluate[bool](`(box => box.left >= 0 && box.right <= innerWidth)(`+form+`.getBoundingClientRect())`)) {
-		p.t.Errorf("the dialog %s does not fit the window", name)
-	}
-	if get(p, chromedp.Evaluate[bool](form+`.scrollWidth > `+form+`.clientWidth`)) {
-		p.t.Errorf("the text of the dialog %s is cut off", name)
-	}
+	p.checkLayout(name)
 	p.screenshot("dialog-" + name)
 	p.do(chromedp.KeyEvent("\u001b"))
 	p.until("the dialog to close", "!"+form)

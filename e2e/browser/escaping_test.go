@@ -118,9 +118,7 @@ func (p *tab) checkEscaped(name string, wild bool) {
 	if turned := get(p, chromedp.Evaluate[string](`[document.title, document.body.innerText, ...[...document.querySelectorAll("[title], [aria-label]")].map(one => one.title + one.ariaLabel)].find(text => /\p{Bidi_Control}/u.test(text)) ?? ""`)); turned != "" {
 		p.t.Errorf("%s: text contains bidirectional control characters: %q", name, turned)
 	}
-	if wide := get(p, chromedp.Evaluate[int](`document.documentElement.scrollWidth - document.documentElement.clientWidth`)); wide > 0 {
-		p.t.Errorf("%s is %d pixels wider than the window", name, wide)
-	}
+	p.checkLayout(name)
 	p.screenshot("wild-" + name)
 }
 

@@ -96,7 +96,7 @@ func runHomelabJobs(t *testing.T) {
 func (p *tab) manualScreenshot() {
 	p.t.Helper()
 	p.visit("/ui/")
-	for start := time.Now(); !get(p, chromedp.Evaluate[bool](`["6 allocations running", "Cluster is healthy"].every(text => document.body.innerText.includes(text))`)); p.visit("/ui/") {
+	for start := time.Now(); !get(p, chromedp.Evaluate[bool](`document.body.innerText.includes("Cluster is healthy") && document.querySelectorAll("#application-list .healthy").length === 4 && document.getElementById("application-list").innerText.match(/MiB/g)?.length === 3`)); p.visit("/ui/") {
 		if time.Since(start) > waitTimeout { // a late server response is not an event, so the page would not refresh
 			p.t.Fatalf("the cluster did not become healthy\n%s", p.describe())
 		}
@@ -194,9 +194,7 @@ func TestPages(t *testing.T) {
 				for _, page := range pages {
 					p.visit(page.path)
 					p.see(page.message)
-					if wide := get(p, chromedp.Evaluate[int](`document.documentElement.scrollWidth - document.documentElement.clientWidth`)); wide > 0 {
-						t.Errorf("%s is %d pixels wider than the window", page.name, wide)
-					}
+					p.checkLayout(page.name)
 					if width == desktop && page.name != "terminal" { // there the Tab key belongs to the shell
 						p.checkKeyboard(page.name)
 						p.checkScreenReader(page.name)
@@ -222,9 +220,7 @@ func TestPages(t *testing.T) {
 // checkPage checks the layout and accessibility of the current page, and saves screenshots in both modes.
 func (p *tab) checkPage(name string) {
 	p.t.Helper()
-	if wide := get(p, chromedp.Evaluate[int](`document.documentElement.scrollWidth - document.documentElement.clientWidth`)); wide > 0 {
-		p.t.Errorf("%s is %d pixels wider than the window", name, wide)
-	}
+	p.checkLayout(name)
 	if p.width == desktop {
 		p.checkKeyboard(name)
 		p.checkScreenReader(name)
@@ -286,7 +282,7 @@ func (p *tab) checkKeyboard(name string) {
 	const begin = `(() => {
 		const ends = ["begin", "end"].map(text => Object.assign(document.createElement("button"), {textContent: text}));
 		// A live update can add elements behind the focus, which the walk has then already passed.
-		for (const element of document.body.querySelectorAll("*")) element.wasOnPage = true;
+		for (const element of document.body.querySelectorAll("*")) Object.assign(element, {wasOnPage: true, reached: false});
 		document.body.prepend(ends[0]);
 		document.body.append(ends[1]);
 		ends[0].focus();

@@ -68,11 +68,10 @@ func (p *tab) seeResponse(want string) {
 	}
 }
 
-// removeProject removes the page's project with its jobs.
+// removeProject removes the page's project with the dialog's defaults, which include its services.
 func (p *tab) removeProject(name string) {
 	p.t.Helper()
 	p.press("Remove…")
-	p.click(`//input[@name="jobs"]`)
 	p.press("Remove " + name)
 	p.see("No projects yet")
 }
@@ -118,7 +117,7 @@ func TestProjectFromPastedFile(t *testing.T) {
 	small.dialog("project-remove", "Remove…", "Remove shop")
 
 	p.pressIn("v1", "Roll back…")
-	p.see("These jobs write to a volume: shop-web")
+	p.see("These services write to a volume: shop/web")
 	p.checkAtBothWidths(small, "project-rollback")
 	p.press("Roll back shop")
 	p.see("Rollback to revision 1")
@@ -128,7 +127,7 @@ func TestProjectFromPastedFile(t *testing.T) {
 	p.press("Stop shop")
 	p.press("Start")
 	p.see("Healthy: 1 of 1")
-	p.press("web")
+	p.press("shop/web")
 	p.press("shop")
 	p.see("Recent runs")
 	p.removeProject("shop")
@@ -214,7 +213,8 @@ func TestProjectFromRepository(t *testing.T) {
 	p.press("Apply")
 	p.press("Go to the project")
 	p.seeResponse("version 2")
-	p.press("Projects")
+	p.pressIn("more", "More")
+	p.pressIn("more", "Projects")
 	p.see("second")
 	p.checkAtBothWidths(small, "projects")
 	p.press("wiki")
