@@ -44,9 +44,12 @@ func (c *localClient) RoundTrip(req *http.Request) (_ *http.Response, err error)
 	if response.status == 0 {
 		response.status = http.StatusOK
 	}
-	return &http.Response{StatusCode: response.status, Status: http.StatusText(response.status), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: response.header,
+	return &http.Response{StatusCode: response.status, Status: statusLine(response.status), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: response.header,
 		Body: io.NopCloser(&response.body), ContentLength: int64(response.body.Len()), Request: req}, nil
 }
+
+// statusLine returns the Status of a response. The API client recognizes by it that an older server lacks a route.
+func statusLine(status int) string { return fmt.Sprintf("%d %s", status, http.StatusText(status)) }
 
 // stream streams a GET response from the API to w until ctx is canceled. The named headers are
 // copied from the browser's request.

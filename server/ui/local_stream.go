@@ -54,7 +54,7 @@ func (p *pipedResponse) Header() http.Header { return p.header }
 
 func (p *pipedResponse) WriteHeader(status int) {
 	p.once.Do(func() {
-		p.started <- &http.Response{StatusCode: status, Status: http.StatusText(status), Header: p.header.Clone(), ContentLength: -1}
+		p.started <- &http.Response{StatusCode: status, Status: statusLine(status), Header: p.header.Clone(), ContentLength: -1}
 	})
 }
 

@@ -28,7 +28,7 @@ func TestVolumeFilesAreListedAndDownloaded(t *testing.T) {
 		t.Errorf("got %v\n%s\nwant the file as an attachment", h, got.Body)
 	}
 
-	w.responses[list] = cluster.Errorf(cluster.CodeNotFound, "404 page not found")
+	w.responses[list] = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNotFound) }) // as an older server
 	w.responses[read] = w.responses[list]
 	for _, path := range []string{"/files", "/download?path=a"} {
 		w.expect(w.get(page+path), http.StatusUnprocessableEntity, "runs a version without browsing the files of a volume", "cluster upgrade")
