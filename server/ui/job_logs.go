@@ -335,6 +335,9 @@ func (p *logsPage) setWindow(w logWindow, q url.Values) {
 
 // label names a line's allocation, and its task if there are several.
 func (s logSelection) label(source *api.LogSource) string {
+	if source.Container != "" {
+		return source.Container
+	}
 	name := source.AllocName
 	if s.Project != "" { // the services' groups can have the same name
 		name = strings.TrimPrefix(source.Service(), s.Project+"-") + name[max(0, strings.LastIndexByte(name, '[')):]
