@@ -35,7 +35,7 @@ func Init(app *cli.App) *cli.Command {
 			"`cluster node add`.\n\n" + setupHelp + "\n\n" +
 			"For a host alias without a user, write ssh://ALIAS. With a file name or no argument, this command\n" +
 			"is short for `cluster job init`, to which -docker and -short belong.",
-		Example: "cluster init root@203.0.113.7\ncluster init -binary dist -config ingress.hcl pi@raspberrypi.local\n" +
+		Example: "cluster init root@203.0.113.7\ncluster init -binary dist pi@raspberrypi.local\n" +
 			"cluster init -advertise eth1 ssh://ubuntu@first.example.com:2222",
 		Flags: slices.Concat(hostFlags, specfile.ExampleJobFlags()),
 		Run: func(c *cli.Context) error {
