@@ -18,6 +18,9 @@ import (
 // standardEntries has the entry points of every ingress, by each name that tags can use.
 var standardEntries = map[string]string{"web": EntryHTTP, "websecure": EntryHTTPS, EntryHTTP: EntryHTTP, EntryHTTPS: EntryHTTPS, "80": EntryHTTP, "443": EntryHTTPS}
 
+// IsStandardEntry reports whether tags use the name for the entry point http or https.
+func IsStandardEntry(name string) bool { return standardEntries[name] != "" }
+
 // BuildTable builds the routing table from the parsed tags of all services. A service can refer to the
 // services and middlewares of others. entries lists the ingress's entry points besides http and
 // https, as "pg" or "pg:5432"; tags can also refer to them by port. A caller that does not know
@@ -257,7 +260,11 @@ func (t *tableBuilder) resolveEntryPoints(p *ServiceRoutes, a *routerDef, r *Rou
 		if _, err := strconv.ParseUint(name, 10, 16); err == nil {
 			name, port = strings.ToLower(p.offer.From), name
 		}
-		t.addProblem(p, a.tagIndex("entrypoints"), true, "the route is not served: the ingress has no entry point %q; add `entry %q { port = %s }` to its configuration", unknown[0], name, port)
+		remedy := fmt.Sprintf("add `entry %q { port = %s }` to a node's own ingress block", name, port)
+		if a.Protocol == TCP {
+			remedy = fmt.Sprintf("run `cluster ingress enable -tcp %s=%s`, or %s", name, port, remedy)
+		}
+		t.addProblem(p, a.tagIndex("entrypoints"), true, "the route is not served: the ingress has no entry point %q; %s", unknown[0], remedy)
 		return false
 	}
 	for _, name := range unknown {

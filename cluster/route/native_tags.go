@@ -40,7 +40,7 @@ func parseHostPath(text string) hostPath {
 
 // nativeKeys documents the ingress.* tags, for the reference page.
 var nativeKeys = []struct{ name, doc string }{
-	{"host", "comma-separated host names, each with an optional path, as in `shop.example.org/api`; default `SERVICE.ingress.cluster.internal`"},
+	{"host", "comma-separated host names, each with an optional path, as in `shop.example.org/api`; default `SERVICE.ingress.cluster.internal`, and `SERVICE.DOMAIN` with a default domain"},
 	{"path", "path prefix, such as `/api`; without a host it applies to all hosts"},
 	{"strip", "removes the path prefix before forwarding"},
 	{"port", "ingress port to forward, such as `5432` (TCP) or `53/udp`; the ingress configuration must open it"},

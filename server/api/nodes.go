@@ -185,6 +185,8 @@ type SelfAllocsResponse struct {
 	Standby []cluster.ID `json:",omitempty"`
 	// the node gets no new allocations; older servers do not report it
 	Ineligible bool `json:",omitempty"`
+	// the cluster's ingress settings; if they are missing, as from older servers, a node keeps those that it has
+	Ingress *IngressSettings `json:",omitempty"`
 }
 
 // SelfReportRequest has a node's allocation updates.

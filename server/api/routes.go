@@ -8,7 +8,7 @@ import "slices"
 func Routes() []Route {
 	return slices.Concat(unsupportedRoutes(), joinRoutes(), operatorRoutes(), schedulerRoutes(), networkRoutes(), upgradeRoutes(), jobChangeRoutes(), scalingRoutes(), jobRoutes(), dispatchRoutes(),
 		metricsHistoryRoutes(), applicationRoutes(), allocRoutes(), nodeRoutes(), drainRoutes(), evalRoutes(), deployRoutes(), serviceRoutes(), namespaceRoutes(), nodePoolRoutes(), agentRoutes(), jwksRoutes(), auditRoutes(), aclRoutes(), loginRoutes(),
-		enforcementRoutes(), variableRoutes(), volumeRoutes(), actionRoutes(), backupRoutes(), nodeVolumeRoutes(), serviceRuleRoutes(), certificateRoutes(), ingressHostRoutes(), scaleToZeroRoutes(), declaredServiceRoutes(), eventRoutes(), monitorRoutes(), imageRoutes(),
+		enforcementRoutes(), variableRoutes(), volumeRoutes(), actionRoutes(), backupRoutes(), nodeVolumeRoutes(), serviceRuleRoutes(), certificateRoutes(), ingressHostRoutes(), ingressSettingsRoutes(), scaleToZeroRoutes(), declaredServiceRoutes(), eventRoutes(), monitorRoutes(), imageRoutes(),
 		problemRoutes(), unusedRoutes(), projectRoutes(), autopilotRoutes(), gossipRoutes(), debugRoutes(), backupRiskRoutes(), nodeImpactRoutes(),
 		maintenanceRoutes(), logRoutes())
 }

@@ -70,7 +70,7 @@ func (p *Planner) queryIngresses(ctx context.Context, into *ingressSample) {
 	}
 	wg.Wait()
 	if len(into.byNode) == 0 {
-		into.err = cluster.Errorf(cluster.CodeNotFound, "ingress is not enabled on any node: add an ingress { } block to a node's configuration")
+		into.err = cluster.Errorf(cluster.CodeNotFound, "ingress is not enabled on any node: run `cluster ingress enable`")
 	}
 }
 

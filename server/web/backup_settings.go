@@ -37,7 +37,7 @@ func (h *storageHandler) checkBackupPoliciesSupported() error {
 	return h.checkServersSupport(state.KindTypedFields)
 }
 
-func (h *storageHandler) checkServersSupport(kind state.Kind) error {
+func (h *handlerBase) checkServersSupport(kind state.Kind) error {
 	if gate, ok := h.Core.(interface{ CheckSupported(state.Kind) error }); ok {
 		return gate.CheckSupported(kind)
 	}

@@ -47,7 +47,7 @@ func requireIngress(c Caller, sn *state.Snapshot) error {
 	if n := sn.Node(c.Node); c.Server || n != nil && n.Attributes[cluster.AttributeIngress] != "" {
 		return nil
 	}
-	return cluster.Errorf(cluster.CodeForbidden, "Permission denied: ingress is not enabled on node %s: only nodes with an ingress { } block may access certificates and their keys", c.Node)
+	return cluster.Errorf(cluster.CodeForbidden, "Permission denied: ingress is not enabled on node %s: only ingress nodes may access certificates and their keys", c.Node)
 }
 
 func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (readResult, error) {

@@ -72,13 +72,21 @@ func (h *handlerBase) swapOnce(r *request, decide func(*state.Snapshot) ([]state
 
 func (h *handlerBase) sealer() vars.Sealer { return h.variables.keys.Safe }
 
-// operatorSealer returns the encryption for credentials, if the caller may manage the named objects.
-// Without authentication every local user and task has the routes' capability, but must not be able
-// to silence alerts, to redirect backups or to make the leader send requests.
-func (h *handlerBase) operatorSealer(r *request, objects string) (notify.Sealer, error) {
+// requireOperator fails unless the caller may manage the named objects. Without authentication every
+// local user and task has the routes' capability, but must not be able to silence alerts, to redirect
+// backups, to open ports or to make the leader send requests.
+func (h *handlerBase) requireOperator(r *request, objects string) error {
 	if !acl.IsEnforced(h.Core.Snapshot()) && r.token == nil && r.run == nil && r.caller.Visitor.Standing != Operator {
-		return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only operators manage %s: "+
+		return cluster.Errorf(cluster.CodeForbidden, "Permission denied: only operators manage %s: "+
 			"run the command as root or a member of the group cluster, or `cluster login` with a token", objects)
+	}
+	return nil
+}
+
+// operatorSealer returns the encryption for credentials, if the caller may manage the named objects.
+func (h *handlerBase) operatorSealer(r *request, objects string) (notify.Sealer, error) {
+	if err := h.requireOperator(r, objects); err != nil {
+		return nil, err
 	}
 	sealer, ok := h.Core.(notify.Sealer)
 	if !ok {

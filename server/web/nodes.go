@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/ingresssettings"
 	"github.com/cluster/cluster/server/internal/maintenance"
 	"github.com/cluster/cluster/server/state"
 )
@@ -276,7 +277,7 @@ func (h *apiHandler) resumesAssignments(r *request) bool {
 // index from another epoch is ignored: a newer stop may have a lower index and would never be sent.
 func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	epoch := h.reconcileEpoch(r)
-	keys := []state.Key{state.NodeAllocsKey(r.caller.Node), state.NodeKey(r.caller.Node)}
+	keys := []state.Key{state.NodeAllocsKey(r.caller.Node), state.NodeKey(r.caller.Node), ingresssettings.Key()}
 	for alloc := range sn.AllocsByNode(r.caller.Node) {
 		if followsCurrentJob(alloc) {
 			keys = append(keys, state.JobKey(alloc.Namespace(), alloc.JobID()))
@@ -286,6 +287,9 @@ func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (readResult, 
 		response := api.SelfAllocsResponse{Epoch: epoch, Index: meta.Index, IDs: []cluster.ID{}}
 		if node := sn.Node(r.caller.Node); node != nil {
 			response.Ineligible = node.SchedulingEligibility == cluster.NodeIneligible
+		}
+		if settings, err := ingresssettings.Read(sn); err == nil { // unreadable settings must not hold up allocations
+			response.Ingress = &settings
 		}
 		for alloc := range sn.AllocsByNode(r.caller.Node) {
 			response.IDs = append(response.IDs, alloc.ID)

@@ -56,7 +56,7 @@ func TestIngressTagsAreCheckedAgainstCluster(t *testing.T) {
 			"Tasks": [{"Name": "t", "Driver": "docker", "Config": {"image": "shop:1"}}],
 			"Services": [{"Name": "admin", "Provider": "nomad", "PortLabel": "admin"}, {"Name": "shop", "Provider": "nomad", "PortLabel": "http", "Tags": ["` + tags + `"]}]}]}`
 	}
-	const nobody = "tags[0]: ingress.host: external clients cannot reach the service, because ingress is not enabled on any node: add `ingress { }`"
+	const nobody = "tags[0]: ingress.host: external clients cannot reach the service, because ingress is not enabled on any node: run `cluster ingress enable`"
 	if got := w.plan(job("bridge", `ingress.host=a.example.org", "ingress.strip=true`)).Warnings; strings.Count(got, "ingress is not enabled on any node") != 1 || !strings.Contains(got, nobody) {
 		t.Errorf("without an ingress: %s, want one \"not enabled\" warning with %q", got, nobody)
 	}
@@ -65,7 +65,7 @@ func TestIngressTagsAreCheckedAgainstCluster(t *testing.T) {
 		{"http,https,pg:5432", "traefik.tcp.routers.a.rule=HostSNI(`*`)\", \"traefik.tcp.routers.a.entrypoints=pg", ""},
 		{"http,https,pg:5432", "ingress.port=5432", ""},
 		{"http,https", "traefik.tcp.routers.a.rule=HostSNI(`*`)\", \"traefik.tcp.routers.a.entrypoints=pg", `no entry point "pg"`},
-		{"none", "ingress.host=a.example.org\", \"ingress.port=9999", "tags[1]: ingress.port: the route is not served: the ingress has no entry point \"9999\"; add `entry \"shop\" { port = 9999 }`"},
+		{"none", "ingress.host=a.example.org\", \"ingress.port=9999", "tags[1]: ingress.port: the route is not served: the ingress has no entry point \"9999\"; run `cluster ingress enable -tcp shop=9999`, or add `entry \"shop\" { port = 9999 }`"},
 		{"true", "ingress.port=9999", ""}, // an older node does not report its entry points
 		{"http", "traefik.enable=true\", \"traefik.http.services.shop.loadbalancer.server.port=8000", ""},
 		{"http", "traefik.enable=true\", \"traefik.http.services.shop.loadbalancer.server.port=9000", ""},

@@ -23,7 +23,7 @@ func (h *apiHandler) endpoints() map[api.Route]endpoint {
 		h.metricsHistoryEndpoints(),
 		h.applicationEndpoints(),
 		h.serviceEndpoints(), h.serviceRuleEndpoints(), h.declaredServiceEndpoints(), h.networkEndpoints(),
-		h.certificateEndpoints(), h.ingressHostEndpoints(), h.scaleToZeroEndpoints(),
+		h.certificateEndpoints(), h.ingressHostEndpoints(), h.ingressSettingsEndpoints(), h.scaleToZeroEndpoints(),
 		h.aclEndpoints(), h.loginEndpoints(), h.enforcementEndpoints(), h.auditEndpoints(),
 		h.joinEndpoints(), h.operatorEndpoints(), h.schedulerEndpoints(), h.backupEndpoints(), h.autopilotEndpoints(),
 		h.gossipEndpoints(), h.statusEndpoints(), h.problemEndpoints(), h.eventEndpoints(), h.monitorEndpoints(),

@@ -74,10 +74,10 @@ func (in Input) ingressImpact(h host, drain bool) *api.ClusterImpact {
 		return &api.ClusterImpact{Reason: fmt.Sprintf("it keeps serving at %s during a drain", self.Ingress)}
 	case len(others) > 0:
 		return &api.ClusterImpact{Reason: fmt.Sprintf("its address %s stops responding, but the ingress also runs on %s", self.Ingress, nodeList(others)),
-			Remedy: "Give clients a DNS record for each ingress node, or set a virtual IP with ingress { address }"}
+			Remedy: "Give clients a DNS record for each ingress node, or set a virtual IP with `cluster ingress enable -virtual-ip IP/PREFIX`"}
 	}
 	return &api.ClusterImpact{Lost: true, Reason: fmt.Sprintf("no other node runs a working ingress, so %s stops responding", self.Ingress),
-		Remedy: "Enable the ingress on a second node, and set a virtual IP on both with ingress { address }"}
+		Remedy: "Run the ingress on a second node, with a virtual IP: `cluster ingress enable -virtual-ip IP/PREFIX`"}
 }
 
 // nodeList returns a phrase such as "nodes a and b", with at most three names.

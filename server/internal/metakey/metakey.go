@@ -57,6 +57,7 @@ const (
 	ServiceRules    = "services/rules"       // []cluster.ServiceRule; nodes watch it, and it is never deleted
 	ChannelPrefix   = "notify/channels/"     // + the name of a notification channel
 	HostHandovers   = "ingress/handovers"    // []api.Handover
+	IngressSettings = "ingress/settings"     // api.IngressSettings
 	TypedFields     = "typed-fields"         // exists once the leader may store typed fields
 
 	DestinationPrefix   = "backups/destinations/" // + the name of a backup destination
@@ -137,6 +138,7 @@ var keptOnRestore = map[string]bool{
 	ServiceRules:    false,
 	ChannelPrefix:   false,
 	HostHandovers:   false,
+	IngressSettings: false,
 	TypedFields:     true,
 
 	DestinationPrefix:   true, // a restore keeps the volumes, whose policies name them

@@ -23,7 +23,7 @@ var hostProblems = map[cluster.NodeFaultKind]api.Problem{
 	cluster.FaultIngressFirewall: {Code: api.ProblemIngressUnavailable, Title: "A firewall blocks the ingress on node %s",
 		Remedy: "Open the ports, or disable the entry points that you do not use", Command: "cluster ingress status"},
 	cluster.FaultVirtualIP: {Code: api.ProblemVirtualIP, Title: "Node %s cannot take over the virtual IP",
-		Remedy: "Fix the cause, or change ingress.address in the agents' configuration", Command: "cluster ingress status"},
+		Remedy: "Fix the cause, or change the address with `cluster ingress enable -virtual-ip`, or in a node's own ingress block", Command: "cluster ingress status"},
 	cluster.FaultTunnel: {Code: api.ProblemTunnelDown, Title: "The WireGuard tunnel of node %s cannot be set up",
 		Remedy: "Fix the cause, and test the network again", Command: "cluster doctor network"},
 	cluster.FaultNodePort: {Code: api.ProblemNodePort, Title: "Node %s does not accept all node ports",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/server/internal/ingresssettings"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -31,7 +32,9 @@ func IngressTags(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	}
 	var warnings cluster.Problems
 	parts := make([]route.ServiceRoutes, len(own))
+	domains := ingresssettings.DefaultDomains(sn)
 	for i, s := range own {
+		s.Domains = domains
 		part, problems := route.ParseTags(s.TaggedService)
 		parts[i] = part
 		for _, p := range problems {
@@ -44,7 +47,7 @@ func IngressTags(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	for i := range parts {
 		parts[i] = parts[i].With(own[i].sampleEndpoints(job))
 	}
-	_, problems := route.BuildTable(append(competingRoutes(sn, job, parts), parts...), entries)
+	_, problems := route.BuildTable(append(competingRoutes(sn, job, parts, domains), parts...), entries)
 	for _, p := range problems {
 		if i := slices.IndexFunc(own, func(s taggedService) bool { return s.Origin == p.Origin && len(s.Tags) >= p.Tag }); i >= 0 {
 			warnings = own[i].appendProblem(warnings, p)
@@ -74,7 +77,7 @@ func noIngressWarning(job *cluster.Job) cluster.Problems {
 	for _, s := range taggedServices(job, 0) {
 		for i, tag := range s.Tags {
 			if strings.HasPrefix(strings.ToLower(strings.TrimSpace(tag)), "ingress.") {
-				return s.appendProblem(nil, route.Problem{Tag: i + 1, Text: "external clients cannot reach the service, because ingress is not enabled on any node: add `ingress { }` to a node's configuration and restart its agent"})
+				return s.appendProblem(nil, route.Problem{Tag: i + 1, Text: "external clients cannot reach the service, because ingress is not enabled on any node: run `cluster ingress enable`"})
 			}
 		}
 	}
@@ -157,7 +160,7 @@ func (s *taggedService) appendProblem(warnings cluster.Problems, p route.Problem
 
 // competingRoutes returns other jobs' routes that may conflict with parts. Job and service names of
 // other namespaces are hidden.
-func competingRoutes(sn *state.Snapshot, job *cluster.Job, parts []route.ServiceRoutes) (all []route.ServiceRoutes) {
+func competingRoutes(sn *state.Snapshot, job *cluster.Job, parts []route.ServiceRoutes, domains []string) (all []route.ServiceRoutes) {
 	may := route.ConflictFilter(parts)
 	for other := range sn.Jobs(cluster.AllNamespaces, "") {
 		if other.Stop || other.ParentID != "" || other.ID == job.ID && other.Namespace == job.Namespace || !anyService(other, may) {
@@ -167,6 +170,7 @@ func competingRoutes(sn *state.Snapshot, job *cluster.Job, parts []route.Service
 			if other.Namespace != job.Namespace {
 				s.Job, s.From = "", ""
 			}
+			s.Domains = domains
 			part, _ := route.ParseTags(s.TaggedService)
 			all = append(all, part)
 		}
