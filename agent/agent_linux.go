@@ -150,10 +150,10 @@ type agent struct {
 	metricArchive *metricarchive.Recorder // nil without a client
 
 	// Networking for tasks.
-	dnsServer *nodedns.Server                       // nil if simulated
-	networks  *allocnet.Manager                     // nil if allocation networks are unavailable
-	overlay   *allocnet.Overlay                     // nil without networks or a real supervisor
-	ingress   atomic.Pointer[ingressctl.Controller] // nil if ingress is disabled
+	dnsServer *nodedns.Server   // nil if simulated
+	networks  *allocnet.Manager // nil if allocation networks are unavailable
+	overlay   *allocnet.Overlay // nil without networks or a real supervisor
+	ingress   *ingressctl.Manager
 
 	// Lifecycle.
 	leaving     chan struct{} // closed when the node starts to leave the cluster
@@ -186,6 +186,7 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 	if a.cfg, hasTemplates, err = opts.cfg.Expand(advertise.DescribeHost()); err != nil {
 		return nil, err
 	}
+	a.ingress = ingressctl.NewManager(&a.cfg, opts.dir.Ingress(), opts.logger)
 	a.apiServer, err = apiserver.Open(apiserver.Config{
 		Agent: &a.cfg, Socket: opts.dir.Socket(), Listen: opts.listen, SupervisorPID: opts.supervisorPID, Clock: a.clock, Logger: opts.logger,
 	})
@@ -216,7 +217,7 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 		Agent: &a.cfg, Self: a.id, Version: a.version, Dir: a.dir, Advertised: a.advertised.Addrs, Identity: a.identity,
 		Directory: a.directory, Dialer: a.dialer, Trust: &a.trust, Record: a.gossipRecord, Conflicts: a.gossip.Conflicts,
 		Server: a.server, JoinPort: a.joinPort, Client: a.client, NodeStatus: a.serverClient.Status, Eligibility: a.serverClient.Eligibility,
-		IngressMetrics: func() []figure.Sample { return a.ingress.Load().Metrics() },
+		IngressMetrics: func() []figure.Sample { return a.ingress.Controller().Metrics() },
 	})
 	return a, nil
 }
@@ -325,7 +326,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 		}
 		return nil
 	})
-	group.Go(func() error { return a.runIngress(serverCtx) })
+	a.startIngress(serverCtx, group.Go)
 	if path := a.cfg.Server.ChangeLog; path != "" && a.server != nil {
 		group.Go(func() error {
 			return auditlog.Run(serverCtx, auditlog.Config{Path: path, MarkFile: a.dir.AuditMark(), Server: a.server, Logger: a.logger})

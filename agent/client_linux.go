@@ -16,7 +16,6 @@ import (
 	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/imagedist"
-	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/metricarchive"
 	"github.com/cluster/cluster/agent/internal/serverclient"
 	"github.com/cluster/cluster/agent/internal/storage/autobackup"
@@ -43,7 +42,7 @@ func (a *agent) openClient() error {
 	if err != nil {
 		return err
 	}
-	clientConfig := serverclient.Config{API: client, Self: a.id, Servers: a.directory.Servers, Beater: a.dialer.HeartbeatClient}
+	clientConfig := serverclient.Config{API: client, Self: a.id, Servers: a.directory.Servers, Beater: a.dialer.HeartbeatClient, OnIngress: a.ingress.Apply}
 	if a.server != nil {
 		clientConfig.LocalHeartbeat = a.server.Heartbeat
 	}
@@ -83,7 +82,7 @@ func (a *agent) openClient() error {
 	}
 	a.metricArchive = metricarchive.New(metricarchive.Config{
 		Dir: a.dir.Metrics(), Now: a.clock.Now, Logger: a.logger,
-		Ingress: func(ctx context.Context) (route.IngressState, bool) { return a.ingress.Load().ProxyState(ctx) },
+		Ingress: func(ctx context.Context) (route.IngressState, bool) { return a.ingress.Controller().ProxyState(ctx) },
 		Volumes: func() []cluster.Volume { return a.client.Volumes() },
 	})
 	reserved := c.Client.Reserved
@@ -145,10 +144,7 @@ func (a *agent) attributes() map[string]string {
 		all[cluster.AttributeImages] = "1"
 		all[cluster.AttributeStandbyImages] = fmt.Sprint(a.standby.Enabled())
 	}
-	if a.cfg.Ingress.Enabled.On() {
-		all[cluster.AttributeIngress] = ingressctl.DescribeEntries(&a.cfg)
-		all[cluster.AttributeIngressPorts] = ingressctl.DescribePorts(&a.cfg)
-	}
+	maps.Copy(all, a.ingress.Attributes())
 	return all
 }
 

@@ -159,7 +159,7 @@ func (a *agent) gossipRecord() cluster.Record {
 	record.Unreached, record.Unheard = a.reachability.Status()
 	record.Behind = a.reachability.PublicAddr()
 	record.Ingress = a.ingressAddress()
-	vip := a.ingress.Load().VirtualIP()
+	vip := a.ingress.Controller().VirtualIP()
 	record.HoldsVirtualIP, record.YieldsVirtualIP = vip.Holds, vip.Yields
 	if a.client != nil {
 		record.Endpoints = a.client.Endpoints()

@@ -22,7 +22,7 @@ func (a *agent) newFactCollector() *hostfacts.Collector {
 	return hostfacts.New(hostfacts.Config{
 		Agent: &a.cfg, Self: a.id, Version: a.version, IsServer: a.server != nil, Now: now, Clock: a.clock, Dir: a.dir, Identity: a.identity,
 		Directory: a.directory, Gossip: a.gossip, Dialer: a.dialer, Transport: a.transport,
-		Client: a.client, Networks: a.networks, Tunnel: a.overlay.Tunnel(), ProbeTunnel: netdoctor.ProbeTunnel, Ingress: a.ingress.Load,
+		Client: a.client, Networks: a.networks, Tunnel: a.overlay.Tunnel(), ProbeTunnel: netdoctor.ProbeTunnel, Ingress: a.ingress.Controller,
 		FailedLookups: func() uint64 { return a.dnsServer.Counters().Failed + a.networks.FailedLookups() },
 		ServerClocks:  a.serverClocks, FsyncTime: a.server.FsyncTime,
 	})

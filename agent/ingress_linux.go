@@ -10,20 +10,19 @@ import (
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 )
 
-// runIngress runs the ingress controller until ctx is done. If ingress is disabled, it removes the
-// proxy that an earlier configuration may have left.
-func (a *agent) runIngress(ctx context.Context) error {
+// startIngress runs the ingress with spawn whenever it is enabled, until ctx is done. Otherwise it
+// removes the proxy that earlier settings may have left.
+func (a *agent) startIngress(ctx context.Context, spawn func(func() error)) {
 	s, ok := a.supervisor.(drivers.Supervisor)
 	if !ok {
-		return nil
-	}
-	if !a.cfg.Ingress.Enabled.On() {
-		ingressctl.RemoveLeftovers(ctx, s.Client, a.dir.Ingress(), a.logger)
-		return nil
+		return
 	}
 	c := ingressctl.Config{
-		Agent: &a.cfg, Self: a.id, Dir: a.dir.Ingress(), Version: a.version, Supervisor: s.Client, API: a.serverClient.API(),
+		Self: a.id, Dir: a.dir.Ingress(), Version: a.version, Supervisor: s.Client, SetAttributes: func(map[string]string) {},
 		Directory: a.directory, Address: a.ingressAddress, Changed: a.recordChanged, HasLeft: a.hasLeft, Clock: a.clock, Logger: a.logger,
+	}
+	if a.client != nil {
+		c.API, c.SetAttributes = a.serverClient.API(), a.client.SetAttributes
 	}
 	if a.overlay != nil {
 		c.JoinOverlay = a.overlay.WakeRelay
@@ -31,21 +30,17 @@ func (a *agent) runIngress(ctx context.Context) error {
 	if !a.simulated && a.cfg.Ports.DNS != 0 {
 		c.DNSAddress = a.cfg.DNSAddress()
 	}
-	controller, err := ingressctl.New(c)
-	if err != nil {
-		return err
-	}
-	a.ingress.Store(controller)
-	return controller.Run(ctx)
+	a.ingress.Start(ctx, c, spawn)
 }
 
 // ingressAddress returns the address at which external clients reach this node, or the zero Addr if
 // ingress is disabled.
 func (a *agent) ingressAddress() netip.Addr {
-	if !a.cfg.Ingress.Enabled.On() {
+	block := a.ingress.Block()
+	if !block.Enabled.On() {
 		return netip.Addr{}
 	}
-	if shared, err := netip.ParsePrefix(a.cfg.Ingress.Address); err == nil {
+	if shared, err := netip.ParsePrefix(block.Address); err == nil {
 		return shared.Addr()
 	}
 	return a.nodeAddress()

@@ -54,7 +54,7 @@ func (a *agent) openOverlay() {
 	a.overlay = allocnet.NewOverlay(allocnet.OverlayConfig{
 		Networks: a.networks, Dir: a.dir.Tunnel(), Port: uint16(a.cfg.Ports.Tunnel), Supervisor: s.Client, Dialer: a.dialer,
 		PublicAddr:          a.reachability.PublicAddr,
-		IngressNeedsOverlay: func() bool { return a.ingress.Load().NeedsOverlay() },
+		IngressNeedsOverlay: func() bool { return a.ingress.Controller().NeedsOverlay() },
 		RemoveOnExit:        func() bool { return a.cfg.Dev || a.hasLeft() },
 	})
 }

@@ -38,7 +38,7 @@ func (a *agent) nodeHandler() http.Handler {
 	debuginfo.Register(mux, a.id)
 	logstream.Register(mux, a.logger, a.cfg.Name)
 	allocnet.Register(mux, a.id, a.networks)
-	ingressctl.Register(mux, a.id, a.ingress.Load)
+	ingressctl.Register(mux, a.id, a.ingress.Controller)
 	if a.client != nil {
 		a.volumeOperations.Register(mux)
 		a.metricArchive.Register(mux)
@@ -67,8 +67,8 @@ func (a *agent) ownPorts() []int {
 			own = append(own, address.Port)
 		}
 	}
-	if a.ingress.Load() != nil {
-		own = append(own, a.cfg.Ingress.HTTP, a.cfg.Ingress.HTTPS)
+	if block := a.ingress.Block(); block.Enabled.On() {
+		own = append(own, block.HTTP, block.HTTPS)
 	}
 	return own
 }

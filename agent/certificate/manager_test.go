@@ -641,7 +641,7 @@ func TestCertificateSourceSelection(t *testing.T) {
 		{"192.0.2.1", &ACME{Authority: "x"}, route.SourceACME},
 		{"2001:db8::1", &ACME{Authority: "x", Hook: "h"}, route.SourceACME},
 		{"192.0.2.1", &ACME{Authority: "x", Hook: "h", Challenge: challengeDNS}, "cannot validate an IP address"},
-		{"192.0.2.1", nil, "requires an acme block"},
+		{"192.0.2.1", nil, "requires ACME (`cluster ingress enable -email"},
 		{"192.168.1.1", &ACME{Authority: "x"}, "a public address"},
 		{"100.64.0.1", &ACME{Authority: "x"}, "a public address"},
 		{"192.168.1.1", &ACME{Authority: "x", AuthorityCA: "ca.pem"}, route.SourceACME},

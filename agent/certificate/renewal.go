@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/text/hostname"
 )
 
 // Rate limits for orders. They are below those of public CAs.
@@ -353,7 +354,7 @@ func (s *Settings) requestFor(name string) certRequest {
 	case strings.ContainsFunc(name, func(r rune) bool { return r >= 0x80 }):
 		w.reason = "use the Punycode form of this name, which starts with xn--"
 	case address.IsValid() && !s.OrdersAddress(address):
-		w.reason = "a certificate for an IP address requires an acme block and a public address: give the service a host name, or configure your own certificate files"
+		w.reason = "a certificate for an IP address requires ACME (`cluster ingress enable -email ADDRESS`) and a public address: give the service a host name, or configure your own certificate files"
 	case address.IsValid() && s.ACME.Challenge == challengeDNS:
 		w.reason = "the dns-01 challenge cannot validate an IP address: remove challenge from the acme block"
 	case address.IsValid() && s.ACME.Authority != "":
@@ -362,10 +363,10 @@ func (s *Settings) requestFor(name string) certRequest {
 		w.reason = "not a valid host name for a certificate"
 	case slices.ContainsFunc(s.Inside, func(domain string) bool { return isInDomain(bare, domain) }):
 		w.source, w.issuer = route.SourceInternal, internalIssuer
-	case (s.ACME == nil || s.ACME.AuthorityCA == "") && !isPublicName(bare):
-		w.reason = fmt.Sprintf("public CAs do not issue certificates for this name: add domains = [%q] to the ingress block to use the cluster's internal CA", guessDomain(bare))
+	case (s.ACME == nil || s.ACME.AuthorityCA == "") && !hostname.IsPublic(bare):
+		w.reason = fmt.Sprintf("public CAs do not issue certificates for this name: to use the cluster's internal CA, run `cluster ingress enable -domain %s`, or add domains = [%[1]q] to a node's own ingress block", guessDomain(bare))
 	case s.ACME == nil:
-		w.reason = "ACME is not enabled: add acme { } to the ingress block, or configure your own certificate files"
+		w.reason = "ACME is not enabled: run `cluster ingress enable -email ADDRESS`, or add acme { } or certificate files to a node's own ingress block"
 	case s.ACME.Authority == "":
 		w.reason = "the acme block has no authority"
 	case name != bare && !s.usesDNS01(name):
@@ -378,16 +379,6 @@ func (s *Settings) requestFor(name string) certRequest {
 
 // internalIssuer is the issuer shown for internal names.
 const internalIssuer = "the cluster's internal CA"
-
-// isPublicName reports whether the name can exist in the public DNS.
-func isPublicName(name string) bool {
-	dot := strings.LastIndexByte(name, '.')
-	switch name[dot+1:] {
-	case "internal", "local", "localhost", "lan", "home", "corp", "intranet", "private", "test", "invalid", "example", "localdomain", "onion", "arpa":
-		return false
-	}
-	return dot >= 0
-}
 
 // guessDomain returns the likely internal domain of a name: home.lan for shop.home.lan, and lan for
 // nas.lan.

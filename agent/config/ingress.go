@@ -14,10 +14,11 @@ import (
 )
 
 // Ingress runs the built-in reverse proxy and load balancer on this node. It routes external
-// requests to services according to their tags. An empty block, `ingress { }`, enables it. See
+// requests to services according to their tags. Usually `cluster ingress enable` configures it for
+// all nodes. A node with this block, even an empty `ingress { }`, ignores all of those settings. See
 // [Ingress](../guides/ingress.md).
 type Ingress struct {
-	// Whether this node runs the ingress.
+	// Whether this node runs the ingress. `false` excludes it from `cluster ingress enable`.
 	Enabled Role `hcl:"enabled" default:"'true' if an 'ingress' block is present"`
 	// The space-separated IP addresses that the ingress listens on.
 	Bind string `hcl:"bind_addr" default:"all addresses, or the agent's 'bind_addr' if it is a loopback address"`

@@ -112,9 +112,9 @@ func (l *portListener) listen() {
 func addListenHint(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%w: stop the process that uses the port, or choose another port in the ingress block", err)
+		return fmt.Errorf("%w: stop the process that uses the port, or choose another port with `cluster ingress enable` or in the node's own ingress block", err)
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("%w: choose a port above 1023 in the ingress block, or run the agent as root", err)
+		return fmt.Errorf("%w: choose a port above 1023 with `cluster ingress enable` or in the node's own ingress block, or run the agent as root", err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("%w: this host does not have that address: check bind_addr in the ingress block", err)
 	}

@@ -40,6 +40,12 @@ func (n *Node) fingerprintStorage(ctx context.Context) {
 	}
 }
 
+// SetAttributes changes node attributes and reports them to the servers. "" removes an attribute. It
+// does not block.
+func (n *Node) SetAttributes(attributes map[string]string) {
+	n.setAttributes(context.Background(), attributes)
+}
+
 func (n *Node) setAttributes(ctx context.Context, attributes map[string]string) {
 	n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
 		next := *self

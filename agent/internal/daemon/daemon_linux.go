@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/cluster/cluster/agent/supervise"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Start has the supervisor run this binary with args. The process is listed among the tasks, with
@@ -50,4 +52,18 @@ func Stop(ctx context.Context, client *supervise.Client, idPrefix string) error 
 		}
 	}
 	return err
+}
+
+// AwaitExit returns when no process with that prefix runs, or with an error when ctx is done.
+func AwaitExit(ctx context.Context, client *supervise.Client, idPrefix string) error {
+	const pollInterval = 50 * time.Millisecond
+	for {
+		all, err := client.List(ctx)
+		if err != nil || !slices.ContainsFunc(all, func(s supervise.Status) bool { return strings.HasPrefix(s.ID, idPrefix) && s.Exit == nil }) {
+			return err
+		}
+		if !timeutil.Sleep(ctx, pollInterval) {
+			return ctx.Err()
+		}
+	}
 }

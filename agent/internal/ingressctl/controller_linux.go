@@ -49,6 +49,8 @@ const (
 	batchDelay = 20 * time.Millisecond
 	// proxyStartTimeout is how long a new proxy may take to respond.
 	proxyStartTimeout = 10 * time.Second
+	// proxyExitTimeout is longer than a proxy waits for its last requests.
+	proxyExitTimeout = 15 * time.Second
 	// retryDelay is the delay after a failure of the proxy or of a query.
 	retryDelay = time.Second
 )
@@ -69,6 +71,11 @@ type Config struct {
 	HasLeft     func() bool       // reports whether the node has left the cluster
 	Clock       *hostclock.Clock
 	Logger      *slog.Logger
+	// SetAttributes changes the node's attributes; "" removes one. Only a [Manager] calls it.
+	SetAttributes func(map[string]string)
+
+	defaultDomain string // "" if there is none
+	configured    func() // called after the proxy has received a configuration; may be nil
 }
 
 // Controller configures the proxy process through which external clients reach services.
@@ -94,13 +101,14 @@ type Controller struct {
 	authProblems []route.Problem // see resolveAuth
 }
 
-// RemoveLeftovers stops the proxy of an earlier agent and removes its directory, if there is one.
-// It logs errors.
-func RemoveLeftovers(ctx context.Context, supervisor *supervise.Client, dir string, logger *slog.Logger) {
+// removeLeftovers stops the proxy and removes its directory, if there is one. It logs errors.
+func removeLeftovers(ctx context.Context, supervisor *supervise.Client, dir string, logger *slog.Logger) {
 	if _, err := os.Stat(dir); err != nil {
 		return
 	}
-	if err := errors.Join(daemon.Stop(ctx, supervisor, proxyIDPrefix), os.RemoveAll(dir)); err != nil && ctx.Err() == nil {
+	exitCtx, cancel := context.WithTimeout(ctx, proxyExitTimeout) // the supervisor writes to the directory when the proxy exits
+	defer cancel()
+	if err := errors.Join(daemon.Stop(ctx, supervisor, proxyIDPrefix), daemon.AwaitExit(exitCtx, supervisor, proxyIDPrefix), os.RemoveAll(dir)); err != nil && ctx.Err() == nil {
 		logger.Warn("cannot stop the previous ingress proxy", "err", err)
 	}
 }
@@ -193,6 +201,9 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 				updater.Reset()
 				timeutil.Sleep(ctx, retryDelay)
 				continue
+			}
+			if c.cfg.configured != nil {
+				c.cfg.configured()
 			}
 			select {
 			case <-exited: // stale signal from the previous proxy; watchProxy repeats it if needed
@@ -387,7 +398,7 @@ func Register(mux *http.ServeMux, self cluster.ID, current func() *Controller) {
 		mux.HandleFunc("GET "+route.Path, func(w http.ResponseWriter, request *http.Request) {
 			c := current()
 			if c == nil {
-				web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "read ingress: ingress is not enabled on node %s: add an ingress { } block to its configuration", self))
+				web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "read ingress: ingress is not enabled on node %s: run `cluster ingress enable`, which also names the nodes that it leaves out", self))
 				return
 			}
 			value, err := read(request.Context(), c)

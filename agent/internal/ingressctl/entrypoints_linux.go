@@ -51,9 +51,9 @@ func configuredEntries(agent *config.Agent) (entries []ingress.Listener, names [
 	return entries, names
 }
 
-// DescribeEntries lists the entry points for a node attribute, such as "http,https,pg:5432". It
+// describeEntries lists the entry points for a node attribute, such as "http,https,pg:5432". It
 // tells the servers which ones tags may refer to.
-func DescribeEntries(agent *config.Agent) string {
+func describeEntries(agent *config.Agent) string {
 	entries, names := configuredEntries(agent)
 	var all []string
 	for _, e := range entries[:len(entries)-len(names)] {
@@ -62,9 +62,9 @@ func DescribeEntries(agent *config.Agent) string {
 	return cmp.Or(strings.Join(append(all, names...), ","), "none")
 }
 
-// DescribePorts returns the value of cluster.AttributeIngressPorts, so that the scheduler does not
+// describePorts returns the value of cluster.AttributeIngressPorts, so that the scheduler does not
 // publish the same ports for allocations.
-func DescribePorts(agent *config.Agent) string {
+func describePorts(agent *config.Agent) string {
 	entries, _ := configuredEntries(agent)
 	var all []string
 	for _, e := range entries {

@@ -105,7 +105,7 @@ func (c *Controller) setIdleServices(all []api.IdleService) {
 	offers := make([]route.TaggedService, len(all))
 	for i, s := range all {
 		offers[i] = route.TaggedService{Origin: route.Origin{Namespace: s.Namespace, Job: s.Job, From: s.Service, Age: s.Age}, Group: s.Group, Tags: s.Tags,
-			Domains: []string{cluster.IngressDomain}, Wakes: s.Wakes, Unavailable: s.Unavailable}
+			Domains: c.domains(), Wakes: s.Wakes, Unavailable: s.Unavailable}
 	}
 	c.mu.Lock()
 	c.idle.offers = offers
@@ -113,12 +113,20 @@ func (c *Controller) setIdleServices(all []api.IdleService) {
 	wakeup.Send(c.idle.changed)
 }
 
+// domains returns the domains under which a service without a host name is served.
+func (c *Controller) domains() []string {
+	if c.cfg.defaultDomain == "" || c.cfg.defaultDomain == cluster.IngressDomain {
+		return []string{cluster.IngressDomain}
+	}
+	return []string{c.cfg.defaultDomain, cluster.IngressDomain}
+}
+
 // offers returns the services that external clients can request, including idle ones.
 func (c *Controller) offers() []route.TaggedService {
 	c.mu.Lock()
 	idle := c.idle.offers
 	c.mu.Unlock()
-	return route.WithIdle(route.TaggedServices(c.cfg.Directory.Catalog(), []string{cluster.IngressDomain}), idle)
+	return route.WithIdle(route.TaggedServices(c.cfg.Directory.Catalog(), c.domains()), idle)
 }
 
 // wake asks the servers to scale the groups up from zero, concurrently. lastWake rate-limits the

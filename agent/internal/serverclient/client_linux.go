@@ -27,6 +27,8 @@ type Config struct {
 	Beater  func(cluster.ID) *link.HeartbeatClient // creates the heartbeat connection to a server
 	// LocalHeartbeat renews a lease with the server in this process. It is nil if there is none.
 	LocalHeartbeat func(context.Context, cluster.ID) (link.HeartbeatReply, error)
+	// OnIngress gets the cluster's ingress settings with each response about allocations. It may be nil.
+	OnIngress func(api.IngressSettings)
 }
 
 // Client implements [work.ServerClient]. Requests for the leader go through this process's API, which
@@ -39,6 +41,7 @@ type Client struct {
 	localHeartbeat heartbeatFunc       // nil if this process has no server
 	servers        func() []cluster.ID // includes this node if it is a server
 	newBeater      func(cluster.ID) *link.HeartbeatClient
+	onIngress      func(api.IngressSettings)
 
 	process  string // see api.RequestOrder
 	requests atomic.Uint64
@@ -76,7 +79,7 @@ const (
 
 // New returns a client, which must be closed.
 func New(c Config) *Client {
-	return &Client{client: c.API, self: c.Self, localHeartbeat: c.LocalHeartbeat, servers: c.Servers, newBeater: c.Beater, process: rand.Text()}
+	return &Client{client: c.API, self: c.Self, localHeartbeat: c.LocalHeartbeat, servers: c.Servers, newBeater: c.Beater, onIngress: c.OnIngress, process: rand.Text()}
 }
 
 // API returns [Config.API].
@@ -127,6 +130,9 @@ func (c *Client) Allocations(ctx context.Context, node cluster.ID, epoch, index 
 		return work.Assignments{}, err
 	}
 	c.ineligible.Store(resp.Ineligible)
+	if resp.Ingress != nil && c.onIngress != nil {
+		c.onIngress(*resp.Ingress)
+	}
 	return work.Assignments{Epoch: resp.Epoch, Index: resp.Index, IDs: resp.IDs, Changed: resp.Changed, Standby: resp.Standby}, nil
 }
 
