@@ -31,7 +31,7 @@ var layers = []layer{
 	{"jobspec", "jobspec", ""},
 	{"scheduler", "scheduler", ""},
 	{"drivers", "driver internal/container", ""},
-	{"api", "server/api internal/impacttext internal/rollout internal/storage", ""},
+	{"api", "server/api internal/impacttext internal/ingresssetup internal/rollout internal/storage", ""},
 	{"transport", "server/backup server/internal/throttle server/link server/pki", ""},
 
 	{"builds", "internal/build", "drivers"},

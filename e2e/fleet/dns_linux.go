@@ -78,7 +78,7 @@ func recordData(record dns.RR) string {
 }
 
 // Upstream runs an in-process DNS server on this host's port 53 until ctx is cancelled. It resolves
-// name to address, and no other name.
+// name, which can be a wildcard, to address, and no other name.
 func (n *Node) Upstream(ctx context.Context, name string, address netip.Addr) error {
 	conn, err := n.ListenPacket(ctx, "udp", netip.AddrPortFrom(n.Address(), 53).String())
 	if err != nil {
@@ -87,8 +87,9 @@ func (n *Node) Upstream(ctx context.Context, name string, address netip.Addr) er
 	server := &dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
 		reply := new(dns.Msg).SetReply(question)
 		header := dns.RR_Header{Name: question.Question[0].Name, Rrtype: question.Question[0].Qtype, Class: dns.ClassINET, Ttl: 1}
+		_, parent, _ := strings.Cut(header.Name, ".")
 		switch {
-		case header.Name != dns.Fqdn(name):
+		case header.Name != dns.Fqdn(name) && "*."+parent != dns.Fqdn(name):
 			reply.Rcode = dns.RcodeNameError
 		case header.Rrtype == dns.TypeA && address.Is4():
 			reply.Answer = []dns.RR{&dns.A{Hdr: header, A: address.AsSlice()}}

@@ -37,7 +37,7 @@ func certificateList(app *cli.App) *cli.Command {
 				return err
 			}
 			if len(all) == 0 {
-				c.Out.Line("No certificates: no service has a hostname, or no node has ingress { } in its configuration")
+				c.Out.Line("No certificates: no service has a hostname, or the ingress is not enabled (`cluster ingress enable`)")
 				return nil
 			}
 			name, err := resolve.NodeNames(c, client)
@@ -168,7 +168,7 @@ func certificateTrust(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "trust", Short: "print the internal CA certificate and how to trust it",
 		Long: "The cluster's internal CA issues certificates for cluster.internal and for the domains in the\n" +
-			"ingress configuration. It can sign only for those domains, so trusting it does not affect other\n" +
+			"ingress settings. It can sign only for those domains, so trusting it does not affect other\n" +
 			"sites. The certificate is written to standard output and the instructions to standard error.",
 		Example: "cluster ingress certificate trust >cluster.crt", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
 		RunWithClient: func(c *cli.Context, client *api.Client) error {

@@ -14,14 +14,16 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/ingresssetup"
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
 func ingressStatus(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "status", Short: "show ingress routes and configuration problems", Args: "[SERVICE]…", MaxArgs: -1,
-		Long: "Request and error counts are totals over all ingress nodes since each one started. An error is a\n" +
+		Name: "status", Short: "show the ingress settings, routes and configuration problems", Args: "[SERVICE]…", MaxArgs: -1,
+		Long: "In -json, each node that follows the settings of `cluster ingress enable` has them as Settings.\n" +
+			"Request and error counts are totals over all ingress nodes since each one started. An error is a\n" +
 			"request that no backend answered. Invalid or ineffective tags are listed below the tables, with\n" +
 			"a suggested fix.",
 		Example: "cluster ingress status\ncluster ingress status shop -verbose\ncluster ingress status -json", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), &cli.BoolFlag{Name: "verbose", Usage: "also list the backends and their request counts"}},
@@ -35,6 +37,8 @@ type ingressNode struct {
 	NodeName string
 	Error    string             `json:",omitempty"` // why the state could not be read
 	State    route.IngressState `json:",omitzero"`
+	// Settings are the cluster's, if the node follows them.
+	Settings *api.IngressSettings `json:",omitempty"`
 }
 
 func showIngress(c *cli.Context, client *api.Client) error {
@@ -42,11 +46,22 @@ func showIngress(c *cli.Context, client *api.Client) error {
 	if err != nil {
 		return err
 	}
+	stored, _, err := client.IngressSettings(c.Ctx(), api.Query{})
+	if err != nil && cluster.ReasonOf(err) != cluster.ErrorUnknownRoute { // older servers have no settings
+		return err
+	}
+	follows := map[cluster.ID]bool{}
+	for _, n := range stored.Nodes {
+		follows[n.ID] = stored.Settings.Enabled && n.State != api.IngressOverridden
+	}
 	all := make([]ingressNode, len(nodes))
 	var group errgroup.Group
 	group.SetLimit(cli.MaxConcurrentNodeRequests)
 	for i, n := range nodes {
 		all[i] = ingressNode{NodeID: n.ID, NodeName: n.Name}
+		if follows[n.ID] {
+			all[i].Settings = &stored.Settings
+		}
 		group.Go(func() error {
 			if err := client.Ingress(c.Ctx(), n.ID, &all[i].State); err != nil {
 				all[i].Error = c.ExplainError(err).Error()
@@ -63,11 +78,19 @@ func showIngress(c *cli.Context, client *api.Client) error {
 	if c.WantsStructured() {
 		return c.PrintStructured(all)
 	}
-	if len(all) == 0 {
-		c.Out.Line("Ingress is not enabled on any node.\n\nAdd an `ingress { }` block to the configuration of one or more nodes and reload their agents (`systemctl reload cluster`): see docs/guides/ingress.md")
-		return nil
+	if stored.Settings.Enabled && c.Args().Len() == 0 {
+		printSettings(c.Out, stored.Settings)
+		printList(c.Out, "Notes", ingresssetup.Exceptions(stored))
+		c.Out.Line("")
 	}
-	if c.Args().Len() == 0 {
+	switch {
+	case len(all) == 0 && stored.Settings.Enabled:
+		c.Out.Line("No node runs the ingress yet: `cluster ingress enable` checks why.")
+		return nil
+	case len(all) == 0:
+		c.Out.Line("Ingress is not enabled on any node: run `cluster ingress enable -h` to see how.")
+		return nil
+	case c.Args().Len() == 0:
 		printIngressNodes(c.Out, all)
 	}
 	return showRoutes(c, all)
@@ -121,7 +144,7 @@ func showRoutes(c *cli.Context, all []ingressNode) error {
 		c.Out.Line("")
 	}
 	if len(routes) == 0 {
-		c.Out.Line("No routes: add a tag such as ingress.host=shop.example.org to a service")
+		c.Out.Line("No routes: give a Compose service `x-cluster: { host: shop.example.org }`, or a job's service the tag ingress.host=shop.example.org")
 	} else {
 		c.Out.Table(rows)
 	}
