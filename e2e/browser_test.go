@@ -62,7 +62,7 @@ func TestWebUI(t *testing.T) {
 	}
 	provider := signintest.New(t)
 	provider.Asks = true
-	runBrowserTests(t, nil, nestedTests{skip: projectBrowserTests + "|" + nightBrowserTest, env: []string{
+	runBrowserTests(t, nil, nestedTests{skip: projectBrowserTests + "|" + nightBrowserTest + "|" + ingressBrowserTest, env: []string{
 		"CLUSTER_UI=" + address, "CLUSTER_UI_HTTPS=" + strings.Replace(encrypted, "http:", "https:", 1),
 		"CLUSTER_PROVIDER=" + provider.URL, "CLUSTER_ADDR=unix://" + w.socket("attic"),
 		"CLUSTER_BIN=" + w.cluster, "CLUSTER_BACKUP_IDENTITY=" + identity,

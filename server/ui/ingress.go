@@ -29,6 +29,7 @@ type ingressPage struct {
 	Find          string
 	Prev          string // URL of the previous page, or ""
 	Next          string
+	Settings      ingressSettings
 }
 
 // listenerRow is an entry point of one ingress node.
@@ -71,6 +72,9 @@ func showIngress(v *pageRequest) error {
 	lists.Sort(nodes, func(a, b api.NodeListStub) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
 	states, errs := v.ingressStates(ctx, nodes)
 	p := ingressPage{Find: v.filterText()}
+	if p.Settings, err = v.ingressSettings(ctx); err != nil {
+		return err
+	}
 	for i, n := range nodes {
 		p.Listeners = append(p.Listeners, listenerRows(&n, &states[i], errs[i])...)
 	}

@@ -251,7 +251,7 @@ func newCheckRow(check cluster.CheckStatus) checkRow {
 func (h *handler) serviceRoutes() {
 	h.pages.Handle("GET /ui/services", h.sharedPageHandler(showServices))
 	h.pages.Handle("GET /ui/services/{service}", h.pageHandler(showService))
-	h.pages.Handle("GET /ui/ingress", h.pageHandler(showIngress))
+	h.ingressRoutes()
 	h.pages.Handle("GET /ui/certificates", h.pageHandler(showCertificates))
 	h.pages.Handle("POST /ui/certificates/renew", h.pageHandler(renewCertificate))
 	h.pages.Handle("GET /ui/certificates/authority.crt", h.pageHandler(downloadCA))
