@@ -202,6 +202,7 @@ type JobStep struct {
 	// These describe the step.
 	Type       string // of the job
 	IsTemplate bool   `json:",omitempty"` // it is periodic or parameterized
+	Schedule   string `json:",omitempty"` // see DescribeSchedule
 	Groups     []GroupChange
 	Nodes      []string         `json:",omitempty"` // names
 	HostPaths  []string         `json:",omitempty"`

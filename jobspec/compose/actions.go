@@ -11,7 +11,7 @@ import (
 )
 
 func (t *taskBuilder) backupActions() {
-	if t.oneOff != nil { // it runs another command than the service, so a hook would fail each backup
+	if t.oneOff != nil || t.isScheduled() { // it does not run the service that a hook talks to, so each backup would fail
 		return
 	}
 	commands := t.serviceExtension(t.service).actions

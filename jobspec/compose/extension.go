@@ -16,23 +16,26 @@ import (
 
 const extensionKey = "x-cluster"
 
-// extension holds the settings of x-cluster. At the top level, only paths applies, and node and
-// pool as defaults.
+// extension holds the settings of x-cluster. At the top level, only paths applies, and node, pool
+// and time_zone as defaults.
 type extension struct {
 	hosts      []string // of an ingress route
 	port       int      // that the route leads to; 0: the service's first
 	node, pool string
+	schedule   string              // a cron expression; "" for a service that keeps running
+	timeZone   string              // of schedule; "" means UTC
 	paths      string              // see Input.Paths
 	actions    map[string][]string // the commands of backupaction.All
 }
 
 // serviceExtensionKeys are the keys of a service's extension.
-var serviceExtensionKeys = slices.Concat([]string{"host", "port", "node", "pool"}, backupaction.All)
+var serviceExtensionKeys = slices.Concat([]string{"host", "port", "node", "pool", "schedule", "time_zone"}, backupaction.All)
 
 // serviceExtension returns the service's settings over the project's.
 func (t *translator) serviceExtension(s types.ServiceConfig) extension {
 	x, defaults := t.readExtension(serviceKey(s.Name), s.Extensions), t.readExtension(nil, t.Project.Extensions)
 	x.node, x.pool = cmp.Or(x.node, defaults.node), cmp.Or(x.pool, defaults.pool)
+	x.timeZone = cmp.Or(x.timeZone, defaults.timeZone)
 	return x
 }
 
@@ -54,8 +57,8 @@ func (t *translator) readExtension(at []string, all types.Extensions) (x extensi
 			if x.paths = strings.Join(values, ""); x.paths != PathsInPlace && x.paths != PathsCopied {
 				t.fail(key, "expected %s or %s", PathsInPlace, PathsCopied)
 			}
-		case !ofService && name != "node" && name != "pool":
-			t.fail(key, "unknown key: at the top level, the keys are node, pool and paths")
+		case !ofService && name != "node" && name != "pool" && name != "time_zone":
+			t.fail(key, "unknown key: at the top level, the keys are node, pool, paths and time_zone")
 		case !slices.Contains(serviceExtensionKeys, name):
 			t.fail(key, "unknown key: the keys are %s", strings.Join(serviceExtensionKeys, ", "))
 		case slices.Contains(backupaction.All, name):
@@ -72,6 +75,10 @@ func (t *translator) readExtension(at []string, all types.Extensions) (x extensi
 			x.node = values[0]
 		case name == "pool":
 			x.pool = values[0]
+		case name == "schedule":
+			x.schedule = t.readSchedule(key, values[0])
+		case name == "time_zone":
+			x.timeZone = t.readTimeZone(key, values[0])
 		default:
 			if x.port = parsePort(values[0]); x.port == 0 {
 				t.fail(key, "expected a port number from 1 to 65535")
@@ -80,6 +87,9 @@ func (t *translator) readExtension(at []string, all types.Extensions) (x extensi
 	}
 	if x.port != 0 && x.hosts == nil {
 		t.fail(append(at, "port"), "has no effect without host: add the host name to route to this port")
+	}
+	if ofService && x.timeZone != "" && settings["schedule"] == nil {
+		t.fail(append(at, "time_zone"), "has no effect without schedule: add one, or set the container's time zone with TZ in environment")
 	}
 	return x
 }

@@ -75,15 +75,9 @@ func (b *jobBuilder) routes(s types.ServiceConfig) (tags []string, ports []int) 
 	if x.port != 0 {
 		ports = []int{x.port}
 	}
-	labels := maps.Collect(maps.All(s.Labels))
-	if s.Deploy != nil {
-		maps.Copy(labels, s.Deploy.Labels)
-	}
+	labels := b.routeLabels(s)
 	for _, key := range sortedKeys(labels) {
 		lower := strings.ToLower(key)
-		if !isTraefikLabel(key) || b.ownTraefik || labels["traefik.enable"] == "false" || strings.HasPrefix(lower, "traefik.docker.") || strings.HasPrefix(lower, "traefik.swarm.") {
-			continue
-		}
 		tags = append(tags, key+"="+labels[key])
 		if !b.Literals[key+"="+labels[key]] && (strings.Contains(lower, "auth.") || strings.Contains(lower, ".headers.")) {
 			b.warn(serviceKey(s.Name, "labels", key), "its interpolated value is visible in the job: use only password hashes in ingress routes")
@@ -109,6 +103,22 @@ func (b *jobBuilder) routes(s types.ServiceConfig) (tags []string, ports []int) 
 		b.warn(at, "the route leads to port %d, which is not usually HTTP: to confirm or change that, set port in %s", port, extensionKey)
 	}
 	return tags, []int{cmp.Or(port, 80)}
+}
+
+// routeLabels returns the service's labels that become ingress tags.
+func (t *translator) routeLabels(s types.ServiceConfig) map[string]string {
+	labels := maps.Collect(maps.All(s.Labels))
+	if s.Deploy != nil {
+		maps.Copy(labels, s.Deploy.Labels)
+	}
+	if t.ownTraefik || labels["traefik.enable"] == "false" {
+		return nil
+	}
+	maps.DeleteFunc(labels, func(key, _ string) bool {
+		lower := strings.ToLower(key)
+		return !isTraefikLabel(key) || strings.HasPrefix(lower, "traefik.docker.") || strings.HasPrefix(lower, "traefik.swarm.")
+	})
+	return labels
 }
 
 func isTCPTag(tag string) bool { return strings.HasPrefix(strings.ToLower(tag), "traefik.tcp.") }

@@ -81,6 +81,7 @@ func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff
 		job.Put("type", b.kind)
 	}
 	job.Put("meta", meta)
+	b.periodic(job, services)
 	group := job.Block("group", owner.Name)
 	if b.count != 1 && !b.isGlobal() {
 		group.Put("count", b.count)
@@ -109,7 +110,7 @@ func (b *jobBuilder) jobType() string {
 		return cluster.JobTypeSysBatch
 	case mode != "" && mode != "replicated" && mode != "replicated-job":
 		b.fail(serviceKey(b.owner.Name, "deploy", "mode"), "unknown mode %q: use replicated, global, replicated-job or global-job", mode)
-	case mode == "replicated-job", b.oneShots[b.owner.Name] && !b.restartPolicy(b.owner).always:
+	case mode == "replicated-job", b.isScheduled(), b.oneShots[b.owner.Name] && !b.restartPolicy(b.owner).always:
 		return cluster.JobTypeBatch
 	}
 	return cluster.JobTypeService
@@ -155,6 +156,10 @@ func (b *jobBuilder) restartPolicy(s types.ServiceConfig) restartPolicy {
 	case "", "no", "none", "false":
 		return restartPolicy{}
 	case "always", "unless-stopped", "any":
+		if b.isScheduled() {
+			b.warn(key, "has no effect, because a service with a schedule exits after each run: remove it, or use on-failure:3 to retry a failed run")
+			return restartPolicy{}
+		}
 		p.always = true
 	case "on-failure":
 	default:

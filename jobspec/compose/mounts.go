@@ -80,7 +80,7 @@ func (t *taskBuilder) mounts() {
 	for _, text := range t.service.Tmpfs {
 		targets[t.shortTmpfs(text)] = false
 	}
-	if t.oneOff == nil {
+	if t.oneOff == nil && !t.isScheduled() { // as with `docker run --rm`, each run starts without earlier data there
 		t.imageVolumes(targets)
 	}
 }

@@ -54,7 +54,7 @@ var composeKeys = map[string]string{
 	"network": "networks", "attach": "networks", "port": "ports", "reserved_ports": "ports", "healthchecks": "healthcheck", "sysctl": "sysctls", "ulimit": "ulimits",
 	"pid_mode": "pid", "ipc_mode": "ipc", "uts_mode": "uts", "cgroupns": "cgroup", "dns_servers": "dns", "dns_search_domains": "dns_search",
 	"dns_options": "dns_opt", "kill_signal": "stop_signal", "kill_timeout": "stop_grace_period", "service": "labels", "tags": "labels",
-	"macvlan": "networks", "post_start": "post_start", "pre_stop": "pre_stop", "anonymous_volumes": "image", "action": extensionKey,
+	"macvlan": "networks", "post_start": "post_start", "pre_stop": "pre_stop", "anonymous_volumes": "image", "action": extensionKey, "periodic": extensionKey,
 	"update": "deploy", "constraint": "deploy", "resources": "deploy", "memory_hard_limit": "mem_limit", "cpu_limit": "cpus",
 }
 

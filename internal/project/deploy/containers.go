@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -25,6 +26,7 @@ type Container struct {
 	Restarts      int
 	Node          string
 	AllocID       cluster.ID
+	NextRun       time.Time `json:",omitzero"` // see Engine.Schedules
 
 	hookFailure string // see postStartFailure
 	backedOff   bool   // see handleBackoff
@@ -37,6 +39,8 @@ const (
 	Restarting = "restarting"
 	Exited     = "exited"
 	Lost       = "lost"
+	Scheduled  = "scheduled" // this and the next are the states of Engine.Schedules
+	Stopped    = "stopped"
 
 	Starting  = "starting"
 	Healthy   = "healthy"
@@ -109,6 +113,8 @@ func postStartFailure(t cluster.TaskStateView) (message string) {
 // Status returns the container's state as `docker ps` words it.
 func (c Container) Status() string {
 	switch {
+	case c.State == Scheduled:
+		return c.scheduleStatus()
 	case c.State == Exited || c.State == Restarting:
 		return fmt.Sprintf("%s (%d)", c.State, c.ExitCode)
 	case c.Health == Starting:

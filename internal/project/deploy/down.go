@@ -63,8 +63,8 @@ func (e *Engine) PlanDown(ctx context.Context, r DownRequest) (*project.Removal,
 	plan := &project.Removal{Basis: e.newBasis()}
 	plan.Confirmations = e.CheckOrigin(r.Origin, "Remove")
 	for _, id := range e.JobIDs() {
-		if (len(r.Jobs) == 0 || slices.Contains(r.Jobs, id) || slices.Contains(r.Jobs, e.jobs[id].Meta[project.MetaHookOf])) &&
-			!slices.Contains(r.KeepJobs, id) {
+		in := func(ids []string) bool { return slices.Contains(ids, id) || slices.Contains(ids, e.serviceJobOf(id)) }
+		if (len(r.Jobs) == 0 || in(r.Jobs) || slices.Contains(r.Jobs, e.jobs[id].Meta[project.MetaHookOf])) && !in(r.KeepJobs) {
 			plan.Jobs, plan.JobIndexes[id] = append(plan.Jobs, id), e.jobs[id].JobModifyIndex
 		}
 	}
@@ -148,7 +148,7 @@ func deletionQuestion(plan *project.Removal, anonymous []string) string {
 func (e *Engine) volumesInUse(ctx context.Context, removed []string) (names []string, _ error) {
 	for _, id := range slices.Sorted(maps.Keys(e.jobs)) {
 		if stub := e.jobs[id]; slices.Contains(removed, id) ||
-			stub.Meta[project.MetaProject] == "" && stub.Status == cluster.JobStatusDead {
+			(stub.Meta[project.MetaProject] == "" || e.isRun(id)) && stub.Status == cluster.JobStatusDead {
 			continue
 		}
 		job, _, err := e.client.Job(ctx, id, e.query())

@@ -69,6 +69,7 @@ const (
 	ServiceStarting  ServiceStatus = "starting"
 	ServiceStarted   ServiceStatus = "started"
 	ServiceHealthy   ServiceStatus = "healthy"
+	ServiceScheduled ServiceStatus = "scheduled"
 	ServiceCompleted ServiceStatus = "completed"
 	ServiceFailed    ServiceStatus = "failed"
 	ServiceStopped   ServiceStatus = "stopped"

@@ -37,7 +37,9 @@ func (e *Engine) AwaitExit(ctx context.Context, services []Service, o ExitOption
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	for _, s := range services {
-		group.Go(func() error { return e.awaitServiceExit(ctx, s, o.Follow, report) })
+		if !s.Job.IsTemplate() { // it never gets containers of its own
+			group.Go(func() error { return e.awaitServiceExit(ctx, s, o.Follow, report) })
+		}
 	}
 	return group.Wait()
 }

@@ -105,7 +105,8 @@ func (c *fakeClient) Jobs(ctx context.Context, q api.Query) ([]api.JobListStub, 
 	return read(ctx, c, q, func() (all []api.JobListStub, _ error) {
 		for id, j := range c.jobs {
 			job := j.versions[0]
-			stub := api.JobListStub{ID: id, Stop: job.Stop, Meta: job.Meta, JobModifyIndex: job.JobModifyIndex}
+			stub := api.JobListStub{ID: id, Stop: job.Stop, Meta: job.Meta, JobModifyIndex: job.JobModifyIndex,
+				ParentID: job.ParentID, Periodic: job.IsPeriodic(), CreateIndex: job.CreateIndex}
 			if job.IsBatch() && slices.ContainsFunc(j.allocs, func(a *fakeAlloc) bool { return a.job == job }) && !slices.ContainsFunc(j.allocs, (*fakeAlloc).isLive) {
 				stub.Status = cluster.JobStatusDead
 			}

@@ -159,7 +159,7 @@ func (c *fakeCluster) scheduleLocked(j *fakeJob) {
 			})
 		}
 	}
-	if job.Stop || slices.ContainsFunc(j.allocs, func(a *fakeAlloc) bool { return a.isLive() || a.JobVersion == job.Version }) {
+	if job.Stop || job.IsTemplate() || slices.ContainsFunc(j.allocs, func(a *fakeAlloc) bool { return a.isLive() || a.JobVersion == job.Version }) {
 		return
 	}
 	for i := range job.TaskGroups {
@@ -214,7 +214,7 @@ var (
 func (c *fakeCluster) readInputsLocked(a *fakeAlloc) (secrets []string) {
 	text := toJSON(c.t, a.group())
 	for _, match := range secretReference.FindAllStringSubmatch(text, -1) {
-		value, exists := c.variables[project.VariablePath(a.JobID)].Items[match[1]]
+		value, exists := c.variables[project.VariablePath(cmp.Or(a.job.ParentID, a.JobID))].Items[match[1]]
 		if secrets = append(secrets, value); !exists {
 			c.t.Errorf("%s lacks the secret %s, want it stored while the allocation runs", a.Name, match[1])
 		}
@@ -235,7 +235,9 @@ func (c *fakeCluster) startLocked(j *fakeJob, a *fakeAlloc) {
 	switch {
 	case a.group().Tasks[0].Config["image"] == "crash", a.job.Meta["fate"] == "crash":
 		c.exitLocked(a, cluster.ClientFailed)
-		j.deployments[0].Status = cluster.DeploymentFailed
+		if !a.job.IsBatch() {
+			j.deployments[0].Status = cluster.DeploymentFailed
+		}
 	case a.job.IsBatch():
 		c.after(batchTime, func() { c.exitLocked(a, cluster.ClientComplete) })
 	case a.job == j.versions[0] && !slices.ContainsFunc(j.allocs, func(a *fakeAlloc) bool { return a.ClientStatus == cluster.ClientPending }):

@@ -70,6 +70,10 @@ func (e *Engine) readJobState(ctx context.Context, job *cluster.Job, awaitRollou
 
 // observe reads the state of a submitted job, and reports what has changed.
 func (e *Engine) observe(ctx context.Context, j *startingJob) error {
+	if j.job.IsPeriodic() && j.pods == "" {
+		e.observeSchedule(j)
+		return nil
+	}
 	s, err := e.readJobState(ctx, j.job, j.rollout)
 	if err != nil {
 		return err

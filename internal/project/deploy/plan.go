@@ -75,7 +75,7 @@ func (p *planner) readCluster(ctx context.Context) error {
 // and each memory limit is reserved. It requires that renamed paths have their volumes. adoptPaths
 // replaces the record with the translation's, so the steps before it must not change the record.
 func (p *planner) decideStorage(ctx context.Context) error {
-	return runSteps(ctx, p.checkOwnership, p.checkStorage, p.planSharing, p.planOrphans,
+	return runSteps(ctx, p.checkOwnership, p.checkScheduleChanges, p.checkStorage, p.planSharing, p.planOrphans,
 		p.adoptPaths, p.planDirectories, p.inspectDocker, p.planMemoryLimits, p.removeUnsupportedLevel3)
 }
 
@@ -160,6 +160,17 @@ func (e *Engine) namespaceArgument() string {
 		return ""
 	}
 	return " -namespace " + cluster.ShellWord(e.config.Namespace)
+}
+
+// command returns an everyday command, such as `cluster why shop/web`, for one of the project's jobs.
+func (e *Engine) command(verb, jobID string) string {
+	return "cluster " + verb + e.namespaceArgument() + " " + cluster.ShellWord(e.displayName(jobID))
+}
+
+// displayName returns cluster.Job.DisplayName for one of the project's jobs, which need not be registered.
+func (e *Engine) displayName(jobID string) string {
+	job := cluster.Job{ID: jobID, Meta: map[string]string{project.MetaProject: e.config.Name, cluster.MetaKubeObject: e.jobs[jobID].Meta[cluster.MetaKubeObject]}}
+	return job.DisplayName()
 }
 
 func (p *planner) planOrphans(context.Context) error {

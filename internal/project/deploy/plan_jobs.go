@@ -73,7 +73,7 @@ func (p *planner) planReruns(completed map[string]bool) {
 	}
 	var starting []*project.Job
 	for i, step := range p.plan.Jobs {
-		if startsContainers(step) {
+		if startsContainers(step) && !step.IsTemplate {
 			starting = append(starting, p.selected[i].Job)
 		}
 	}
@@ -175,7 +175,7 @@ func describeStep(j *selectedJob, action project.Action, restart project.Restart
 	changed := action != project.ActionNone
 	step := project.JobStep{ID: j.ID, Services: j.Services, Action: action, Restart: restart, OneOff: j.oneOff,
 		VariableIndex: j.stored.ModifyIndex, AwaitRollout: changed, PruneSecrets: changed,
-		Type: j.spec.Type, IsTemplate: j.spec.IsTemplate(), HostPaths: j.HostPaths, Hosts: j.Hosts}
+		Type: j.spec.Type, IsTemplate: j.spec.IsTemplate(), Schedule: project.DescribeSchedule(j.spec), HostPaths: j.HostPaths, Hosts: j.Hosts}
 	if action == project.ActionUpdate {
 		step.Diff = j.dryRun.Diff
 	}

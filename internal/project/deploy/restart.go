@@ -75,7 +75,7 @@ func newStartingJob(job *cluster.Job) *startingJob {
 // restartableJobs returns the jobs, dependencies first.
 func (e *Engine) restartableJobs(ctx context.Context, ids []string, condition ConditionFunc) (jobs []*startingJob, _ error) {
 	for _, wave := range slices.Backward(project.StopOrder(ids, e.record.DependsOn)) {
-		for _, id := range slices.DeleteFunc(wave, e.isOneOff) {
+		for _, id := range slices.DeleteFunc(wave, func(id string) bool { return e.isOneOff(id) || e.isRun(id) }) {
 			j, err := e.restartableJob(ctx, id)
 			if err != nil {
 				return nil, err

@@ -77,7 +77,7 @@ type startingJob struct {
 // hasHooksPending reports whether the job was submitted, and the post_start hooks of a task have not
 // succeeded.
 func (j *startingJob) hasHooksPending() bool {
-	return j.submitted && j.job != nil && j.pods == "" && slices.ContainsFunc(j.job.TaskGroups, func(g cluster.TaskGroup) bool {
+	return j.submitted && j.job != nil && j.pods == "" && !j.job.IsPeriodic() && slices.ContainsFunc(j.job.TaskGroups, func(g cluster.TaskGroup) bool {
 		return slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return len(t.PostStart) > 0 && !j.progress[t.Name].Started })
 	})
 }

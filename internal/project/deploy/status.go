@@ -36,6 +36,9 @@ func (s Service) Mounts(volume string) bool {
 	return false
 }
 
+// image returns the image of the service's current version.
+func (s Service) image() string { return referenceOf(s.Job, s.Name) }
+
 // ServiceJobIDs is JobIDs without the one-off jobs.
 func (e *Engine) ServiceJobIDs() []string { return slices.DeleteFunc(e.JobIDs(), e.isOneOff) }
 
@@ -59,10 +62,11 @@ func (e *NotDeployedError) Error() string {
 }
 
 // Services returns the named services in the cluster, or all of them. One-off jobs are included only
-// with oneOffs. The error may be a *NotDeployedError.
+// with oneOffs, and so are the unfinished runs of a scheduled service, and its last finished one. The
+// error may be a *NotDeployedError.
 func (e *Engine) Services(ctx context.Context, names []string, oneOffs bool) (all []Service, err error) {
 	for _, id := range e.JobIDs() {
-		if e.isOneOff(id) && !oneOffs {
+		if (e.isOneOff(id) || e.isRun(id)) && !oneOffs || e.isEarlierRun(id) {
 			continue
 		}
 		job, _, err := e.client.Job(ctx, id, e.query())
@@ -153,14 +157,13 @@ func (e *Engine) Status(ctx context.Context, services []Service) (all []Containe
 // never started. They have neither an allocation nor a node. others is the result of Status.
 func (e *Engine) Unstarted(services []Service, others []ContainerStatus) (all []ContainerStatus) {
 	for _, s := range services {
-		if !s.Job.Stop || s.Job.Version > 0 || slices.ContainsFunc(others, func(c ContainerStatus) bool { return c.Job == s.Job.ID }) {
+		if !s.Job.Stop || s.Job.Version > 0 || s.Job.IsPeriodic() || slices.ContainsFunc(others, func(c ContainerStatus) bool { return c.Job == s.Job.ID }) {
 			continue
 		}
-		g := s.Job.TaskGroups[slices.IndexFunc(s.Job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Task(s.Name) != nil })]
-		image, _ := g.Task(s.Name).Config["image"].(string)
 		for i := range replicaCount(s.Job, s.Name) {
-			c := Container{Name: fmt.Sprintf("%s-%s-%d", e.config.Name, s.Name, i+1), Service: s.Name, State: Created}
-			all = append(all, ContainerStatus{Container: c, Project: e.config.Name, Image: image, Job: s.Job.ID, Publishers: []Publisher{}})
+			c := Container{Name: fmt.Sprintf("%s-%s-%d", e.config.Name, s.Name, i+1), Service: s.Name, State: Created,
+				ContainerName: fmt.Sprintf("%s/%s-%d", e.config.Name, s.Name, i+1)}
+			all = append(all, ContainerStatus{Container: c, Project: e.config.Name, Image: s.image(), Job: s.Job.ID, Publishers: []Publisher{}})
 		}
 	}
 	return all
@@ -238,7 +241,7 @@ func Summarize(jobs []api.JobListStub) []Summary {
 	byKey := map[string]Summary{}
 	for _, job := range jobs {
 		name := job.Meta[project.MetaProject]
-		if name == "" || job.Meta[cluster.MetaKubeObject] != "" {
+		if name == "" || job.Meta[cluster.MetaKubeObject] != "" || job.ParentID != "" {
 			continue
 		}
 		row := byKey[job.Namespace+"/"+name]

@@ -14,14 +14,14 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Stop stops jobs before those that they depend on, and waits for that. It takes no lock, so that it
-// also works during a deployment that hangs.
+// Stop stops jobs before those that they depend on, with the runs of periodic ones, and waits for that. It
+// takes no lock, so that it also works during a deployment that hangs.
 func (e *Engine) Stop(ctx context.Context, ids []string) error { return e.stopInOrder(ctx, ids, false) }
 
 // stopInOrder removes no job before all have stopped. Otherwise a route that still runs could get the
 // requests for a removed one.
 func (e *Engine) stopInOrder(ctx context.Context, ids []string, remove bool) error {
-	waves := project.StopOrder(ids, e.record.DependsOn)
+	waves := project.StopOrder(e.withoutRuns(ids), e.record.DependsOn)
 	for _, wave := range waves {
 		for _, id := range wave {
 			if err := e.deregister(ctx, id, false); err != nil {
@@ -29,7 +29,7 @@ func (e *Engine) stopInOrder(ctx context.Context, ids []string, remove bool) err
 			}
 		}
 		for _, id := range wave {
-			if err := e.awaitStopped(ctx, id); err != nil {
+			if err := cmp.Or(e.awaitStopped(ctx, id), e.endRuns(ctx, id, false)); err != nil {
 				return fmt.Errorf("stop service %q: %w", e.serviceName(id), err)
 			}
 			if !remove {
@@ -94,9 +94,12 @@ func (e *Engine) awaitAllocs(ctx context.Context, id string, done func([]api.All
 	}
 }
 
-// removeJob removes a stopped job with its secrets. The job goes last, because it is how the run after
-// an interruption finds the rest.
+// removeJob removes a stopped job with its runs and secrets. The job goes last, because it is how the run
+// after an interruption finds the rest.
 func (e *Engine) removeJob(ctx context.Context, id string) error {
+	if err := e.endRuns(ctx, id, true); err != nil {
+		return err
+	}
 	err := e.forgetJob(ctx, id)
 	if err == nil && e.lock != nil {
 		err = e.saveRecord(ctx)

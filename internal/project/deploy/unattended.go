@@ -15,7 +15,7 @@ import (
 // findStoppedJobs notes the jobs that a person has stopped.
 func (p *planner) findStoppedJobs(ctx context.Context) error {
 	for _, id := range p.JobIDs() {
-		if !p.request.Unattended || !p.jobs[id].Stop {
+		if !p.request.Unattended || !p.jobs[id].Stop || p.isRun(id) {
 			continue
 		}
 		job, _, err := p.client.Job(ctx, id, p.query())

@@ -394,8 +394,8 @@ func (b *jobBuilder) periodic(spec field) {
 	spec.get("jobTemplate").ignore("metadata")
 	spec.get("startingDeadlineSeconds").noEffect("after an outage, a missed launch is made up for however late it is")
 	schedule := spec.get("schedule")
-	cron := strings.ReplaceAll(strings.Replace(schedule.required(), "@midnight", "@daily", 1), "?", "*")
-	if fields := len(strings.Fields(cron)); cron != "" && fields != 5 && (fields != 1 || cron[0] != '@') {
+	cron, ok := project.CronExpression(schedule.required())
+	if cron != "" && !ok {
 		schedule.fail("expected five fields, as in 0 3 * * *, or a shortcut such as @daily; the time zone belongs in timeZone")
 	}
 	concurrency := spec.get("concurrencyPolicy").oneOf("Allow", "Forbid", "Replace")

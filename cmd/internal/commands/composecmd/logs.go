@@ -58,6 +58,12 @@ func printProjectLogs(c *cli.Context) (err error) {
 	if err == nil && len(services) == 0 {
 		err = p.errNotDeployed()
 	}
+	if slices.ContainsFunc(services, func(s deploy.Service) bool { return s.Job.IsPeriodic() }) {
+		if index != 0 {
+			return errors.New("read flag --index: each run of a scheduled service has new containers: select runs with --since and --until")
+		}
+		times = times.Searching() // its runs are garbage collected within hours, and only the archives keep their logs
+	}
 	if times.Searches() && (err == nil && index == 0 || cluster.CodeOf(err) == cluster.CodeNotFound) {
 		return p.searchLogs(*times, services, tail, err)
 	}
@@ -123,7 +129,7 @@ func (p *composeProject) runningLogs() func(context.Context) []*tasklog.JobStrea
 			return nil
 		}
 		if running := active(); !slices.Equal(running, ids) {
-			services, err := p.engine.Services(ctx, nil, false)
+			services, err := p.engine.Services(ctx, nil, true)
 			if err != nil {
 				return nil
 			}

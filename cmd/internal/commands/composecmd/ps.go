@@ -28,7 +28,7 @@ func composePS(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also list containers that have exited, or were only created"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only allocation IDs"},
 			&cli.BoolFlag{Name: "services", Usage: "print only the names of the services"},
-			&cli.StringSliceFlag{Name: "status", Usage: "list only containers in `STATE` created, running, paused, restarting, exited or lost (repeatable)"},
+			&cli.StringSliceFlag{Name: "status", Usage: "list only containers in `STATE` created, running, paused, restarting, exited, lost, scheduled or stopped (repeatable)"},
 			&cli.StringSliceFlag{Name: "filter", Usage: "with `status=STATE`, the same as --status"},
 			&cli.BoolFlag{Name: "orphans", Value: true, Usage: "include services that are no longer in the files (default: true)"},
 			&cli.BoolFlag{Name: "no-trunc", Usage: "print all ports, and the digests of the images"},
@@ -48,7 +48,7 @@ func selectedStates(c *cli.Context) ([]string, error) {
 		states = append(states, state)
 	}
 	for _, state := range states { // no container is in Docker's last two states
-		if err := checkChoice("status", state, deploy.Created, deploy.Running, deploy.Restarting, deploy.Exited, deploy.Lost, paused, "removing", "dead"); err != nil {
+		if err := checkChoice("status", state, deploy.Created, deploy.Running, deploy.Restarting, deploy.Exited, deploy.Lost, deploy.Scheduled, deploy.Stopped, paused, "removing", "dead"); err != nil {
 			return nil, err
 		}
 	}
@@ -86,6 +86,9 @@ func listContainers(c *cli.Context) error {
 		all = append(all, p.engine.Unstarted(services, all)...)
 	}
 	p.markPaused(all)
+	if !c.Bool("quiet") {
+		all = append(all, p.engine.Schedules(services, all, c.App.Now())...)
+	}
 	all = slices.DeleteFunc(all, func(one deploy.ContainerStatus) bool {
 		return len(states) > 0 && !slices.Contains(states, one.State) || !c.Bool("orphans") && p.isOrphan(one.Service)
 	})
@@ -166,14 +169,18 @@ func (p *composeProject) printSummary(plan *project.Plan) error {
 	if err := p.engine.LoadJobs(p.Ctx()); err != nil {
 		return err
 	}
-	containers, err := p.listContainers(nil)
+	services, err := p.deployedServices(nil, true)
+	if err != nil {
+		return err
+	}
+	containers, err := p.engine.Status(p.Ctx(), services)
 	if err != nil {
 		return err
 	}
 	if plan.HasChanges() {
 		p.Out.Line("")
 	}
-	p.printContainers(containers)
+	p.printContainers(append(containers, p.engine.Schedules(services, containers, p.App.Now())...))
 	for _, j := range plan.Jobs {
 		if len(j.Hosts) > 0 {
 			p.Out.Line("The ingress routes %s to %s", strings.Join(j.Hosts, ", "), strings.Join(j.Services, ", "))

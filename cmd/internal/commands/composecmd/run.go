@@ -96,6 +96,9 @@ func runOneOff(c *cli.Context) error {
 	if err := p.removeOrphansIfAsked(); err != nil {
 		return err
 	}
+	if p.engine.HasActiveRun(name) {
+		c.Out.Warn("a scheduled run of service %q has not finished, and this one runs beside it", name)
+	}
 	source := p.translator()
 	source.OneOff = &compose.OneOff{Service: s, Suffix: newOneOffSuffix(), ServicePorts: c.Bool("service-ports") || c.IsSet("publish")}
 	r := &oneOffRunner{composeProject: p, oneOff: source.OneOff, in: p.input(source)}

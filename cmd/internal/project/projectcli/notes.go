@@ -22,6 +22,8 @@ func JobNote(j project.JobStep, reasons ...string) string {
 	}
 	for _, g := range j.Groups {
 		switch {
+		case j.Schedule != "":
+			add("runs on the schedule " + j.Schedule)
 		case j.IsTemplate:
 		case j.Type == cluster.JobTypeBatch || j.Type == cluster.JobTypeSysBatch:
 			add("runs once")
