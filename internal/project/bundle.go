@@ -62,6 +62,11 @@ type Bundle struct {
 	// NativeVolumes names the volumes with driver options that need no Docker Engine, including those
 	// that Record.EngineVolumes keeps there.
 	NativeVolumes []string
+	// DefaultName is the name of the project unless the user chooses one. It is "" for a format whose
+	// translation ignores Record.Copy.
+	DefaultName string
+	// ExternalNetworks has the networks that the project does not own, in lowercase.
+	ExternalNetworks []string
 }
 
 // Job returns the job that runs the service, or nil.
@@ -107,6 +112,8 @@ type Job struct {
 	HostPaths    []string // those that tie the job to Record.Node
 	DockerSocket string   // the service that mounts it, or ""
 	Hosts        []string // the host names of its ingress routes
+	// ContainerNames has the names that the files give to its containers.
+	ContainerNames []string
 
 	Locality     Locality
 	MemoryLimits []string // the services that set a memory limit, but no reservation

@@ -73,6 +73,7 @@ const (
 	ConfirmOverwrite     ConfirmationKind = "overwrite"      // local files replace what containers wrote
 	ConfirmDeleteFiles   ConfirmationKind = "delete-files"   // files that were deleted locally leave their volume
 	ConfirmSeparateCopy  ConfirmationKind = "separate-copy"  // another volume has newer data from the same files
+	ConfirmSharedData    ConfirmationKind = "shared-data"    // it can change the data of another deployment of its files
 	ConfirmDocker        ConfirmationKind = "docker"         // Docker Engine keeps data of the project, or writes to it
 	ConfirmEngineVolume  ConfirmationKind = "engine-volume"  // a volume leaves Docker Engine
 	ConfirmDeleteVolumes ConfirmationKind = "delete-volumes"

@@ -80,6 +80,9 @@ type Record struct {
 	// their host names, before the job is registered and after it is purged.
 	Routes map[string][]ServiceRoutes `json:",omitempty"`
 
+	// Copy keeps the project apart from other deployments of its files.
+	Copy Copy `json:",omitzero"`
+
 	UseIngress bool                `json:",omitempty"` // the ingress replaces the project's own proxy
 	Revisions  map[string]int      `json:",omitempty"` // by job ID; see MetaRevision
 	DependsOn  map[string][]string `json:",omitempty"` // job IDs, by job ID
@@ -270,7 +273,7 @@ func (r Record) Clone() Record {
 	r.Dependencies, r.BuildInputs = cloneMap(r.Dependencies), cloneMap(r.BuildInputs)
 	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
 	r.FeatureLevels, r.LANAddresses = cloneMap(r.FeatureLevels), cloneMap(r.LANAddresses)
-	r.Routes, r.Level3 = cloneMap(r.Routes), slices.Clone(r.Level3)
+	r.Routes, r.Level3, r.Copy = cloneMap(r.Routes), slices.Clone(r.Level3), r.Copy.clone()
 	r.HighestSecretVersions, r.Stops, r.NoAutoRevert = cloneMap(r.HighestSecretVersions), cloneMap(r.Stops), slices.Clone(r.NoAutoRevert)
 	return r
 }

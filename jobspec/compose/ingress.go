@@ -13,6 +13,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
@@ -46,6 +47,7 @@ func (b *jobBuilder) services(group *hclblock.Block, services []types.ServiceCon
 		if len(tags) == 0 {
 			continue
 		}
+		tags = project.RenameHosts(tags, b.Record.Copy.Hosts)
 		b.job.Hosts = append(b.job.Hosts, routeHosts(tags)...)
 		for i, port := range ports {
 			service := group.Block("service").Put("name", dnsLabel(JobID(b.Project.Name, s.Name))).Put("port", strconv.Itoa(port))

@@ -21,6 +21,7 @@ const (
 	MaxPorts = 1024
 	// defaultBridge stands for Docker's default network, whose members have no names.
 	defaultBridge = "bridge"
+	maxLabel      = 63 // of a DNS name
 )
 
 func (b *jobBuilder) network(group *hclblock.Block, services []types.ServiceConfig) {
@@ -55,7 +56,11 @@ func (b *jobBuilder) network(group *hclblock.Block, services []types.ServiceConf
 	lists.SortStable(keys, func(x, y string) int { return b.networkRank(x) - b.networkRank(y) })
 	for _, key := range keys {
 		n := b.Project.Networks[key]
-		attach := network.Block("attach", cmp.Or(n.Name, key)).Set("aliases", b.aliases(s.Networks[key])).Set("internal", n.Internal)
+		name := cmp.Or(n.Name, key)
+		if b.isSeparated(key) {
+			name = b.Project.Name + "_" + key
+		}
+		attach := network.Block("attach", name).Set("aliases", b.aliases(s.Networks[key])).Set("internal", n.Internal)
 		attach.Set("endpoint_mode", b.endpointMode())
 		if isMacvlan(n) {
 			b.macvlan(network, key)
@@ -63,9 +68,31 @@ func (b *jobBuilder) network(group *hclblock.Block, services []types.ServiceConf
 			b.addresses(attach, key)
 		}
 	}
+	for _, key := range keys {
+		if n := b.Project.Networks[key]; bool(n.External) && b.isSeparated(key) {
+			network.Block("attach", cmp.Or(n.Name, key)).Set("aliases", b.prefixedAliases(s.Networks[key])).Set("endpoint_mode", b.endpointMode())
+		}
+	}
 	b.linkNetworks(network)
 	b.checkLinks()
 	b.ports(network)
+}
+
+// isSeparated reports whether another deployment of the files has the services' names in a network. They
+// then apply in a private one. The services also join an external network, with prefixedAliases.
+func (b *jobBuilder) isSeparated(key string) bool {
+	return slices.Contains(b.Record.Copy.Networks, strings.ToLower(cmp.Or(b.Project.Networks[key].Name, key)))
+}
+
+// prefixedAliases returns aliases that start with the project's name.
+func (b *jobBuilder) prefixedAliases(settings *types.ServiceNetworkConfig) (names []string) {
+	prefix := JobID(b.Project.Name, "")
+	for _, name := range b.aliases(settings) {
+		if name = prefix + strings.TrimPrefix(name, prefix); len(name) <= maxLabel {
+			names = lists.AppendUnique(names, name)
+		}
+	}
+	return names
 }
 
 // endpointMode returns the endpoint mode of the job's aliases, or "" for the default.
@@ -79,7 +106,7 @@ func (b *jobBuilder) endpointMode() string {
 // networkRank orders the project's own networks before external ones, because a name that is in
 // several resolves in the first. Another project's db must not hide this one's.
 func (b *jobBuilder) networkRank(key string) int {
-	if b.Project.Networks[key].External {
+	if bool(b.Project.Networks[key].External) && !b.isSeparated(key) {
 		return 1
 	}
 	return 0
@@ -105,7 +132,6 @@ func (b *jobBuilder) aliases(settings *types.ServiceNetworkConfig) []string {
 	if settings.UseServiceNameAlias == nil || *settings.UseServiceNameAlias {
 		names = slices.Insert(names, 0, s.Name)
 	}
-	const maxLabel = 63
 	if name := b.containerName(); len(name) <= maxLabel {
 		names = append(names, name)
 	}
@@ -173,6 +199,9 @@ func (t *translator) publishedPorts(s types.ServiceConfig) (all []publishedPort)
 func (b *jobBuilder) ports(network *hclblock.Block) {
 	used := map[string]int{}
 	for _, p := range b.publishedPorts(b.owner) {
+		if slices.Contains(b.Record.Copy.Ports, p.host) {
+			p.host = 0
+		}
 		label := fmt.Sprintf("%s%d", cmp.Or(p.protocol, "port"), p.target)
 		if used[label]++; used[label] > 1 {
 			label += fmt.Sprintf("_%d", used[label])

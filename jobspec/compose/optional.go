@@ -57,7 +57,14 @@ func isMounted(target string, mounts map[string]bool) bool {
 
 func (t *taskBuilder) nameContainer() {
 	const minLength = 2 // Docker Engine's
-	if name := t.service.ContainerName; len(name) >= minLength && t.oneOff == nil && t.hasOptionalSettings() {
+	name := t.service.ContainerName
+	if len(name) < minLength || t.oneOff != nil {
+		return
+	}
+	if t.job.ContainerNames = append(t.job.ContainerNames, name); t.hasOptionalSettings() {
+		if slices.Contains(t.Record.Copy.ContainerNames, name) {
+			name = JobID(t.Project.Name, name)
+		}
 		t.config.Put("container_name", name)
 	}
 }

@@ -5,9 +5,12 @@ package composefile
 import (
 	"cmp"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/compose-spec/compose-go/v2/loader"
+	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
@@ -47,7 +50,14 @@ func (t *Translator) Translate(record project.Record) *project.Bundle {
 	}
 	result := compose.Translate(in)
 	b := &project.Bundle{OneOff: (*project.Job)(result.OneOff), Declared: t.DeclaredJobs(record), Volumes: result.Volumes,
-		Images: t.imageSources(), Record: result.Record, NativeVolumes: result.NativeVolumes, BindSources: result.BindSources}
+		Images: t.imageSources(), Record: result.Record, NativeVolumes: result.NativeVolumes, BindSources: result.BindSources,
+		DefaultName: t.defaultName()}
+	for key, n := range t.Networks {
+		if n.External {
+			b.ExternalNetworks = append(b.ExternalNetworks, strings.ToLower(cmp.Or(n.Name, key)))
+		}
+	}
+	slices.Sort(b.ExternalNetworks)
 	for _, name := range t.DisabledServiceNames() {
 		b.InactiveImages = append(b.InactiveImages, t.ImageSource(t.DisabledServices[name]).Name)
 	}
@@ -74,6 +84,17 @@ func (t *Translator) Translate(record project.Record) *project.Bundle {
 		}
 	}
 	return b
+}
+
+// defaultName returns the project's name without -p and COMPOSE_PROJECT_NAME.
+func (p *Project) defaultName() string {
+	name := filepath.Base(p.WorkingDir)
+	for _, d := range p.sources.merged {
+		if n := lookup(d.root, "name"); n != nil {
+			name, _ = template.Substitute(n.Value, p.Environment.Resolve) // the library has accepted it
+		}
+	}
+	return cmp.Or(loader.NormalizeProjectName(name), p.Name)
 }
 
 // affectedServices returns the services that a problem belongs to, where "" is the whole project. A

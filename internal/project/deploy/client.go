@@ -37,6 +37,7 @@ type Reader interface {
 	JobDeployment(ctx context.Context, id string, q api.Query) (*cluster.Deployment, api.Meta, error)
 	PlanJob(ctx context.Context, job *cluster.Job, diff bool) (*api.JobPlanResponse, error)
 	JobFeatures(ctx context.Context, q api.Query) (api.JobFeatures, api.Meta, error)
+	CheckRoutes(ctx context.Context, routes []api.DeclaredRoute, q api.Query) ([]api.RefusedRoute, error)
 	ColocateJobsOnPair(ctx context.Context, jobs []*cluster.Job, c api.Colocation) (node, secondary cluster.ID, err error)
 
 	Allocation(ctx context.Context, id cluster.ID, q api.Query) (*cluster.Allocation, api.Meta, error)

@@ -186,6 +186,18 @@ func (c *fakeClient) PlanJob(ctx context.Context, job *cluster.Job, _ bool) (*ap
 	}))
 }
 
+// CheckRoutes refuses all routes but those for the host name that was handed over.
+func (c *fakeClient) CheckRoutes(ctx context.Context, routes []api.DeclaredRoute, q api.Query) ([]api.RefusedRoute, error) {
+	return withoutMeta(read(ctx, c, q, func() (refused []api.RefusedRoute, _ error) {
+		for _, r := range routes {
+			if !slices.Contains(project.ServiceRoutes{Tags: r.Tags}.Hosts(), c.handedOver) {
+				refused = append(refused, api.RefusedRoute{Source: r.Source})
+			}
+		}
+		return refused, nil
+	}))
+}
+
 // ColocateJobsOnPair responds like a server of release 0.3.0, unless volumes are replicated by default.
 func (c *fakeClient) ColocateJobsOnPair(_ context.Context, _ []*cluster.Job, colocation api.Colocation) (node, secondary cluster.ID, err error) {
 	if c.onColocate != nil {

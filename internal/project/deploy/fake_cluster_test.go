@@ -53,6 +53,8 @@ type fakeCluster struct {
 	nodeLevel   int  // the lowest feature level of a node; 0 means the newest
 	unreachable bool // no node reaches a share
 
+	handedOver string // a host name that any project may claim
+
 	imageVolumes []string // of all images in the registry
 	anonymous    []api.AnonymousVolume
 }

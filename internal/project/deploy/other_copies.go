@@ -64,25 +64,36 @@ func (p *planner) checkOtherProjects(ctx context.Context) error {
 		return nil
 	}
 	for _, name := range p.otherProjects() {
-		stored, err := p.readVariable(ctx, project.RecordPath(name))
-		if isDenial(err) {
-			continue // a token may read only its own project
-		}
+		other, err := p.readOtherRecord(ctx, name)
 		if err != nil {
-			return fmt.Errorf("read the record of project %q: %w", name, err)
+			return err
 		}
-		other, err := project.DecodeRecord(stored.Items[recordItem])
-		if err != nil || other.OriginKind != project.FromDirectory || other.Dir == p.request.Origin.Location {
+		if other == nil || other.OriginKind != project.FromDirectory || other.Dir == p.request.Origin.Location {
 			continue // one directory can be deployed several times
 		}
 		for _, source := range sources {
-			if p.sharesFiles(source, other) {
+			if p.sharesFiles(source, *other) {
 				p.confirm(project.ConfirmSeparateCopy, "Project %q also mounts %s, and the two share it only if both keep it in place (%s). "+
 					"Use separate copies?", name, p.in.Files.RealPath(source), p.config.Terms.InPlace)
 			}
 		}
 	}
 	return nil
+}
+
+// readOtherRecord returns nil if the project has no record that this token and version can read.
+func (e *Engine) readOtherRecord(ctx context.Context, name string) (*project.Record, error) {
+	stored, err := e.readVariable(ctx, project.RecordPath(name))
+	if isDenial(err) {
+		return nil, nil // a token may read only its own project
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the record of project %q: %w", name, err)
+	}
+	if record, err := project.DecodeRecord(stored.Items[recordItem]); err == nil {
+		return &record, nil
+	}
+	return nil, nil
 }
 
 func (e *Engine) otherProjects() (names []string) {
@@ -102,7 +113,7 @@ func (p *planner) sharesFiles(source string, other project.Record) bool {
 	for theirs, decided := range other.Paths {
 		storages := []project.Storage{decided.Storage, p.plan.Record.Paths[source].Storage}
 		if path := files.RealPath(theirs); decided.Storage != project.Shipped && slices.Contains(storages, project.InVolume) &&
-			(fstree.IsWithin(path, own) || fstree.IsWithin(own, path)) {
+			pathsOverlap(path, own) {
 			return true
 		}
 	}

@@ -24,6 +24,8 @@ type planner struct {
 	newVolumes  map[string]cluster.ID     // the node for each volume to create
 	secondaries map[string]cluster.ID     // and for its second replica, if that is known
 	docker      takeover
+	siblings    []sibling
+	deployed    []*cluster.Job // the project's services; read only if it has siblings, or had some
 
 	classes          []api.StorageClass // see storageClasses
 	classesRead      bool
@@ -43,7 +45,7 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 	if err := p.readCluster(ctx); err != nil {
 		return nil, err
 	}
-	err := p.runPhases(ctx, p.followRenames, p.decideStorage, p.decideNodes, p.planResources, p.planJobs)
+	err := p.runPhases(ctx, p.followRenames, p.separateFromSiblings, p.decideStorage, p.decideNodes, p.planResources, p.planJobs)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +91,7 @@ func (p *planner) decideNodes(ctx context.Context) error {
 // that are pinned to their nodes. The last three steps complete the steps that planVolumes adds.
 func (p *planner) planResources(ctx context.Context) error {
 	return runSteps(ctx, p.checkFeatures, p.checkPlacements, p.planImages,
-		p.planVolumes, p.checkOtherProjects, p.planTakeover, p.planReplication, p.planBackups)
+		p.planVolumes, p.checkOtherProjects, p.checkSharedData, p.planTakeover, p.planReplication, p.planBackups)
 }
 
 func (e *Engine) newPlanner(in Input, plan *project.Plan) *planner {

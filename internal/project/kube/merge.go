@@ -120,7 +120,8 @@ func (m *Merged) apply(old *Object, o Object, options MergeOptions) Change {
 		o.Chart = o.Chart || rendered
 		if o.Project = cmp.Or(old.Project, options.Project); options.OwnProject && o.Project != options.Project && !slices.Contains(sharedKinds, o.Kind) {
 			m.Problems = append(m.Problems, Problem{Severity: Invalid, Position: o.Position(o.Root.Line), Key: o.Ref.String(),
-				Text: fmt.Sprintf("it belongs to project %q: pass -p %s, rename the object, or use another namespace", old.Project, old.Project)})
+				Text: fmt.Sprintf("it belongs to project %q, and a namespace has one object of each name: to change it, pass -p %[1]s; "+
+					"for a second copy, use another namespace, as with -n %s", old.Project, options.Project)})
 		}
 		if o.Kind == Secret && rendered && !slices.Contains(options.ReplaceSecrets, o.Name) && !slices.Contains(options.ReplaceSecrets, "*") {
 			o.Root = o.Root.Clone()

@@ -79,7 +79,7 @@ func TestProjects(t *testing.T) {
 	h.expect(a, MergeOptions{Project: "shop"}, "configmap/a unchanged")
 	h.expect(c, MergeOptions{Project: "shop"}, "configmap/c unchanged")
 	h.expect(a, MergeOptions{Project: "shop", Prune: true}, "configmap/a unchanged; configmap/b pruned")
-	h.expect(c, MergeOptions{Project: "shop", OwnProject: true}, `configmap/c unchanged; it belongs to project "blog": pass -p blog, rename the object, or use another namespace`)
+	h.expect(c, MergeOptions{Project: "shop", OwnProject: true}, `configmap/c unchanged; it belongs to project "blog", and a namespace has one object of each name: to change it, pass -p blog; for a second copy, use another namespace, as with -n shop`)
 }
 
 func TestProjectsCanRepeatALimitRangeOrRuntimeClass(t *testing.T) {
