@@ -49,6 +49,16 @@ const (
 	ProblemNoDockerEngine  ProblemCode = "no-docker-engine" // see Job.DockerSocket
 	ProblemIngressTag      ProblemCode = "ingress-tag"      // of a tag that starts with "ingress."
 	ProblemUnlimitedMemory ProblemCode = "unlimited-memory" // a quota requires a memory limit
+	ProblemVolumeMissing   ProblemCode = "volume-missing"   // of a volume that the project does not create
+	ProblemUnrunnable      ProblemCode = "unrunnable"       // no node has or allows an option
+
+	// These say why no node can run a service.
+	ProblemMemory       ProblemCode = "memory"
+	ProblemCPU          ProblemCode = "cpu"
+	ProblemNodeName     ProblemCode = "node-name"
+	ProblemNodePool     ProblemCode = "node-pool"
+	ProblemArchitecture ProblemCode = "architecture"
+	ProblemConstraint   ProblemCode = "constraint" // any other
 )
 
 // String formats the problem as "FILE:LINE: KEY: TEXT", without the parts that it lacks.

@@ -163,6 +163,10 @@ func (p *Project) Explain(problem project.Problem) project.Problem {
 		key = append(key[:2], "x-cluster")
 	case project.ProblemPortInUse:
 		problem.Text += ", or route a host name to it with x-cluster: { host: … }"
+	case project.ProblemVolumeMissing:
+		problem.Text = "external " + problem.Text
+	case project.ProblemMemory, project.ProblemCPU, project.ProblemNodeName, project.ProblemNodePool, project.ProblemArchitecture, project.ProblemConstraint:
+		key = p.placementKey(problem.Service, problem.Code)
 	case project.ProblemUnlimitedMemory:
 		problem.Text = strings.Replace(problem.Text, "(memory_hard_limit = -1)", "(mem_limit is not set)", 1)
 	case project.ProblemNoDockerEngine:
@@ -171,6 +175,26 @@ func (p *Project) Explain(problem project.Problem) project.Problem {
 		}
 	}
 	return p.locateProblem(problem, key)
+}
+
+// placementKey returns the key with the requirement that no node meets, or else that of the service.
+func (p *Project) placementKey(service string, code project.ProblemCode) []string {
+	const constraints, reservations = "deploy.placement.constraints", "deploy.resources.reservations"
+	candidates := map[project.ProblemCode][]string{
+		project.ProblemMemory:       {"mem_reservation", reservations + ".memory", "mem_limit"},
+		project.ProblemCPU:          {reservations + ".cpus"},
+		project.ProblemNodeName:     {"x-cluster.node", constraints},
+		project.ProblemNodePool:     {"x-cluster.pool"},
+		project.ProblemArchitecture: {"platform", constraints},
+		project.ProblemConstraint:   {constraints},
+	}
+	for _, name := range candidates[code] {
+		key := append([]string{"services", service}, strings.Split(name, ".")...)
+		if slices.ContainsFunc(p.sources.merged, func(d document) bool { return lookup(d.root, key...) != nil }) {
+			return key
+		}
+	}
+	return []string{"services", service}
 }
 
 func (p *Project) locateProblem(problem project.Problem, key []string) project.Problem {

@@ -23,7 +23,7 @@ func TestMissingDockerEngineIsReportedFirst(t *testing.T) {
 				PlacementReasons:   map[string]cluster.PlacementReason{"key": {Attribute: "${attr.driver.docker.version}"}},
 			}},
 		}
-		problems := placementProblems(j, nil, "")
+		problems := (placementContext{}).placementProblems(j)
 		// A node with the built-in runtime ignores an engine that is installed later.
 		if len(problems) != 2 || problems[0].Code != project.ProblemNoDockerEngine || !strings.Contains(problems[0].Text, `engine = "docker"`) {
 			t.Errorf("problems = %+v, want the missing engine with its setting, and then the path", problems)
@@ -39,7 +39,7 @@ func TestMissingDockerEngineOfGlobalServiceIsReported(t *testing.T) {
 		f.must(translated.translate(r.record))
 		j := translated.selected[0]
 		j.dryRun = &api.JobPlanResponse{Problems: cluster.Problems{{Code: cluster.ProblemNoEngine, Subject: "web"}}}
-		if problems := placementProblems(j, nil, ""); len(problems) != 1 || problems[0].Code != project.ProblemNoDockerEngine {
+		if problems := (placementContext{}).placementProblems(j); len(problems) != 1 || problems[0].Code != project.ProblemNoDockerEngine {
 			t.Errorf("problems = %+v, want only the missing engine", problems)
 		}
 	})

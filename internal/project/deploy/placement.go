@@ -3,7 +3,6 @@
 package deploy
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -11,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/policy/containerpolicy"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/colocate"
@@ -31,7 +29,7 @@ func (e *AllowanceError) Unwrap() error { return e.cause }
 
 // Advice says how to allow what is missing.
 func (e *AllowanceError) Advice() string {
-	return "Instead of configuring nodes, a user with the permission node:write can allow this for the namespace:\n  " + e.command
+	return "A user with the permission node:write can allow this for the namespace:\n  " + e.command
 }
 
 // checkPlacements reports what keeps any of the jobs from running.
@@ -48,11 +46,11 @@ func (p *planner) checkPlacements(ctx context.Context) error {
 		}
 		placed := *j
 		if p.isDegraded(j) {
-			p.warn(warning("workload %q has pods without a node, so an update of its pods may have to wait: see `cluster job why%s %[1]s`", j.ID, p.namespaceArgument()))
+			p.warn(warning("workload %q has pods without a node, so an update of its pods may have to wait: see `%s`", j.ID, p.command("why", j.ID)))
 			placed.dryRun = new(*j.dryRun)
 			placed.dryRun.FailedTGAllocs = nil
 		}
-		problems = append(problems, placementProblems(&placed, keptPorts, p.colocationNote(j)+p.pinNote(j))...)
+		problems = append(problems, placementContext{keptPorts, p.colocationNote(j) + p.pinNote(j), p.jobs, p.volumes}.placementProblems(&placed)...)
 		problems = append(problems, p.externalVolumeOptIns(&placed)...)
 		for _, found := range j.dryRun.AllProblems() {
 			switch found.Code { // these concern nodes, so they are shown once
@@ -278,82 +276,3 @@ func isRefusal(err error) bool {
 
 // isDenial reports whether the token lacks a permission, or its project an opt-in.
 func isDenial(err error) bool { return cluster.CodeOf(err) == cluster.CodeForbidden }
-
-// placementProblems converts the problems and failures of a job's dry run to problems of the project.
-// note follows the reasons why no node fits.
-func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) (problems []project.Problem) {
-	unplaceable := colocate.Unplaceable(j.dryRun, keptPorts)
-	for i := range j.spec.TaskGroups { // a system job has no failure if no node is eligible
-		g := &j.spec.TaskGroups[i]
-		if j.spec.IsSystem() && !j.spec.IsTemplate() && !j.selectsNoNode && g.Count > 0 && j.dryRun.Annotations.DesiredTGUpdates[g.Name] == (cluster.DesiredUpdates{}) {
-			unplaceable = lists.AppendUnique(unplaceable, g.Name)
-		}
-	}
-	explained, lackEngine := false, map[string]bool{}
-	for i, found := range j.dryRun.AllProblems() {
-		problem := project.Problem{Service: j.Services[0], Path: found.Path, Text: found.Text, Fatal: i < j.dryRun.Refused}
-		switch {
-		case found.Code == cluster.ProblemVariable && found.Subject == j.Variable: // Apply stores it
-			continue
-		case found.Code == cluster.ProblemAllowCaps, found.Code == cluster.ProblemAllowance: // see checkPlacements
-			continue
-		case found.Code == cluster.ProblemNoEngine && j.DockerSocket != "" && slices.Contains(unplaceable, found.Subject):
-			lackEngine[found.Subject] = true
-			continue
-		case found.Code == api.ProblemOptIn:
-			problem.OptIn = found.Subject
-		case found.Code == cluster.ProblemUnrunnable:
-			problem.Text, problem.Fatal, explained = "no node can run this: "+found.Subject, len(unplaceable) > 0, true
-		case found.Code == cluster.ProblemIngressTag && strings.HasPrefix(found.Subject, "ingress."):
-			problem.Code = project.ProblemIngressTag
-		}
-		problems = append(problems, problem)
-	}
-	for _, group := range unplaceable {
-		failure := j.dryRun.FailedTGAllocs[group]
-		if lackEngine[group] || j.DockerSocket != "" && slices.ContainsFunc(failure.Filtered(), lacksDockerEngine) {
-			// This comes first, because allowing the socket's path does not help without the engine.
-			problems = slices.Insert(problems, 0, project.Problem{Code: project.ProblemNoDockerEngine, Service: j.DockerSocket, Fatal: true,
-				Text: "the Docker socket needs a node with Docker Engine, and no suitable node has it: " +
-					`install Docker on one and set engine = "docker" in its plugin "docker" config, or remove the mount`})
-		} else if !explained || failsConstraints(failure) {
-			problems = append(problems, failureProblems(j.spec, group, failure, note)...)
-		}
-	}
-	return problems
-}
-
-// failsConstraints reports whether constraints alone exclude all nodes, so that allowing options is not enough.
-func failsConstraints(failure cluster.AllocMetric) bool {
-	filtered := failure.Filtered()
-	return len(filtered) > 0 && !slices.ContainsFunc(filtered, func(r cluster.Rejection) bool { return r.Code != cluster.PlacementConstraint })
-}
-
-func lacksDockerEngine(r cluster.Rejection) bool {
-	return r.Attribute == "${attr.driver.docker.version}"
-}
-
-// failureProblems explains why no node can run a group.
-func failureProblems(job *cluster.Job, group string, failure cluster.AllocMetric, note string) (problems []project.Problem) {
-	service, at := job.Group(group).Tasks[0].Name, cluster.Path("").Label("group", group)
-	for _, r := range failure.Exhausted() {
-		if r.Code == cluster.PlacementPortInUse && r.Holder != "" {
-			problems = append(problems, project.Problem{Code: project.ProblemPortInUse, Service: service,
-				Path: at.Field("port"), Fatal: true,
-				Text: fmt.Sprintf("port %d is in use by %s, and no other node can run the service: "+
-					"publish another port", r.Port, r.Holder)})
-		}
-	}
-	for _, r := range slices.Concat(failure.Filtered(), failure.Exhausted()) {
-		if r.Code == cluster.PlacementShareInUse && len(problems) == 0 {
-			problems = append(problems, project.Problem{Service: service, Path: at.Field("volume"), Fatal: true,
-				Text: r.Detail + ", and this service cannot run beside it: stop the other writers so that all start on a suitable node, " +
-					"or mount the volume read-only"})
-		}
-	}
-	if len(problems) > 0 {
-		return problems
-	}
-	reasons := cmp.Or(strings.Join(failure.Reasons(job.Namespace), "; "), "none meets its requirements")
-	return []project.Problem{{Service: service, Path: at, Text: "no node can run it: " + reasons + note, Fatal: true}}
-}

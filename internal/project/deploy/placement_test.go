@@ -54,7 +54,7 @@ func TestPlacementProblemsAreLocated(t *testing.T) {
 		} {
 			got := ""
 			j.dryRun = &c.dryRun
-			for _, p := range placementProblems(j, map[string][]int{"keeps": {80}, "releases": {81}}, "") {
+			for _, p := range (placementContext{keptPorts: map[string][]int{"keeps": {80}, "releases": {81}}}).placementProblems(j) {
 				p = r.in.Source.Explain(p)
 				got += fmt.Sprintf("%t %s: %s", p.Fatal, p.Key, p.Text)
 			}

@@ -59,7 +59,12 @@ func NewPod(g *cluster.TaskGroup, a api.AllocListStub) (p Pod) {
 			p.restarting = fmt.Sprintf("container %q keeps restarting", task.Name)
 			waitsToRestart = waitsToRestart || state.State != cluster.TaskRunning
 		}
-		lacksImage = lacksImage || state.StartedAt.IsZero() && slices.ContainsFunc(state.Events, isFailedPull)
+		if state.StartedAt.IsZero() && slices.ContainsFunc(state.Events, isFailedPull) {
+			lacksImage = true
+			if state.Restarts > 0 {
+				p.restarting = fmt.Sprintf("the image of container %q cannot be pulled", task.Name)
+			}
+		}
 		if !task.IsLongRunning() {
 			initializing = initializing || state.State == cluster.TaskRunning
 		} else if p.Containers++; ready {

@@ -222,9 +222,15 @@ func (s *Source) Explain(p project.Problem) project.Problem {
 		}
 	}
 	p.Text = strings.Replace(p.Text, "mount large files with :ro instead", "put large files into a ConfigMap or an image", 1)
-	if p.Code == project.ProblemImage {
+	switch {
+	case p.Code == project.ProblemImage:
 		p.Text = strings.Replace(p.Text, "if it is private, run", "if it is private, add imagePullSecrets or run", 1)
-	} else if p.Path != "" && p.Path != group {
+	case p.Code == project.ProblemPortInUse:
+		p.Text = strings.NewReplacer("the service", "the pod", "publish another port", "use another hostPort, or a Service").Replace(p.Text)
+	case p.Code == project.ProblemMemory, p.Code == project.ProblemCPU:
+		p.Text = strings.NewReplacer("it reserves", "it requests", "the reservation", "resources.requests").Replace(p.Text)
+	case p.Code == project.ProblemUnrunnable, p.Code == project.ProblemVolumeMissing: // the text names the setting
+	case p.Path != "" && p.Path != group:
 		p.Text += fmt.Sprintf(" (in the job's %s)", p.Path.Last())
 	}
 	return p
