@@ -4,8 +4,8 @@ package compose
 
 import (
 	"cmp"
+	"errors"
 	"slices"
-	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
@@ -20,8 +20,10 @@ func (t *translator) readSchedule(at []string, schedule string) string {
 	if !ok {
 		t.fail(at, `expected five fields (minute, hour, day, month, weekday), as in "0 3 * * *", or a shortcut such as "@daily"`)
 	} else if _, err := (&cluster.PeriodicConfig{Spec: expression}).Schedule(); err != nil {
-		reason, _, _ := strings.Cut(err.Error(), "; expected 5 to 7 fields")
-		t.fail(at, `%s: use a schedule such as "0 3 * * *", "*/15 * * * *" or "@daily"`, reason)
+		for errors.Unwrap(err) != nil { // the wrappers recommend the longer expressions of job files
+			err = errors.Unwrap(err)
+		}
+		t.fail(at, `%v: use a schedule such as "0 3 * * *", "*/15 * * * *" or "@daily"`, err)
 	}
 	return expression
 }
