@@ -162,7 +162,7 @@ func (t *taskBuilder) driverVolume(m types.ServiceVolumeConfig, v types.VolumeCo
 		t.warn(at, "a volume with a driver or driver options belongs to Docker Engine, so the cluster does not move, back up or delete it")
 	} else {
 		t.warn(at, "the deployed services have this volume in Docker Engine, and keep it: "+
-			"to run them without Docker Engine, run `cluster compose down` and then `up`")
+			"to run them without Docker Engine, run `cluster down` and then `cluster up`")
 	}
 	if m.Volume != nil && m.Volume.Subpath != "" {
 		t.fail(at, "subpath is not supported with a volume driver: put the directory into the driver's options")

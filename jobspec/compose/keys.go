@@ -64,7 +64,7 @@ var keyAdvice = map[string]string{
 	"memswap_limit":       "mem_limit also limits swap",
 	"rollback_config":     "a rollback follows update_config",
 	"max_failure_ratio":   "an update stops at the first replica that does not become healthy",
-	"develop":             "run `cluster compose up --build` after a change",
+	"develop":             "run `cluster up --build` after a change",
 	"cpuset":              "use cpus",
 	"device_ids":          "use count",
 	"device_cgroup_rules": "list the devices, or their directory, in devices",

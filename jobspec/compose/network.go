@@ -180,7 +180,7 @@ func (t *translator) publishedPorts(s types.ServiceConfig) (all []publishedPort)
 			t.fail(at, "protocol %q is not supported: use tcp or udp", p.Protocol)
 		case isRange && s.GetScale() > 1:
 			port.host = 0
-			t.warn(at, "the replicas get ports from the nodes' dynamic range instead of %s: see `cluster compose ps`", p.Published)
+			t.warn(at, "the replicas get ports from the nodes' dynamic range instead of %s: see `cluster ps`", p.Published)
 		}
 		if port.address = address.String(); address.IsUnspecified() {
 			port.address = "0.0.0.0"

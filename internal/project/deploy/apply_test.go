@@ -192,7 +192,7 @@ func TestFailuresAreReportedAndReleaseLock(t *testing.T) {
 		plan, err := r.plan(project.Request{})
 		f.must(err)
 		got := wantError[*StartError](t, r.Apply(r.ctx, r.in, plan, ApplyOptions{Timeout: batchTime})).Failures
-		want := []Failure{{"db", "shop-db", "shop-db-1 could not start", false},
+		want := []Failure{{"db", "shop-db", "shop/db-1 could not start", false},
 			{"slow", "shop-slow", "it has not become healthy in time", true},
 			{"web", "", "it was not started, because it depends on db", false}}
 		if !slices.Equal(got, want) {

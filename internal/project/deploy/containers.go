@@ -175,7 +175,7 @@ func Assess(containers []Container, wanted int, deployment *cluster.Deployment, 
 	p := Progress{Started: all, Healthy: all, Completed: all}
 	for _, c := range containers {
 		if c.hookFailure != "" {
-			return Progress{Failure: c.Name + ": " + c.hookFailure}
+			return Progress{Failure: c.ContainerName + ": " + c.hookFailure}
 		}
 		done, looping := c.State == Exited && c.ExitCode == 0, c.backedOff || c.Restarts-restartsBefore[c.AllocID] >= CrashLoopRestarts
 		p.Started = p.Started && c.State != Created && c.State != Lost && (c.State == Running || c.ExitCode != exitNotStarted)
@@ -183,15 +183,15 @@ func Assess(containers []Container, wanted int, deployment *cluster.Deployment, 
 		p.Completed, p.Exited = p.Completed && done, p.Exited || done
 		switch {
 		case c.ExitCode == exitNotStarted && (c.State == Exited || c.State == Restarting && looping):
-			p.Failure = c.Name + " could not start"
+			p.Failure = c.ContainerName + " could not start"
 		case c.State == Exited && !done:
-			p.Failure = fmt.Sprintf("%s exited with code %d", c.Name, c.ExitCode)
+			p.Failure = fmt.Sprintf("%s exited with code %d", c.ContainerName, c.ExitCode)
 		case c.Health == Unhealthy:
-			p.Failure = c.Name + " is unhealthy"
+			p.Failure = c.ContainerName + " is unhealthy"
 		case c.State == Lost:
-			p.Failure = fmt.Sprintf("node %s, which has %s, is unreachable", c.Node, c.Name)
+			p.Failure = fmt.Sprintf("node %s, which has %s, is unreachable", c.Node, c.ContainerName)
 		case looping:
-			p.Failure = fmt.Sprintf("%s keeps exiting with code %d", c.Name, c.ExitCode)
+			p.Failure = fmt.Sprintf("%s keeps exiting with code %d", c.ContainerName, c.ExitCode)
 		}
 	}
 	return p.during(deployment)

@@ -9,9 +9,9 @@ import (
 )
 
 func TestAssess(t *testing.T) {
-	running := Container{Name: "c", State: Running}
+	running := Container{ContainerName: "c", State: Running}
 	with := func(state, health string, code, restarts int) Container {
-		return Container{Name: "c", State: state, Health: health, ExitCode: code, Restarts: restarts}
+		return Container{ContainerName: "c", State: state, Health: health, ExitCode: code, Restarts: restarts}
 	}
 	for _, c := range []struct {
 		second     Container // beside one that runs

@@ -81,7 +81,7 @@ func TestFailedRestartHidesEarlierExitCode(t *testing.T) {
 	state := cluster.TaskState{State: cluster.TaskDead, Events: []cluster.TaskEvent{
 		{Type: cluster.EventTerminated, Time: 1, Details: &cluster.EventDetails{}}, {Type: cluster.EventDriverFailure, Time: 2}}}
 	a := api.AllocListStub{AllocFields: api.AllocFields{Name: "shop-web.web[0]", ClientStatus: cluster.ClientFailed, TaskStates: map[string]cluster.TaskStateView{"web": state.View()}}}
-	if p := Assess([]Container{NewContainer("shop", a, "web", nil)}, 1, nil, nil); p.Failure != "shop-web-1 could not start" {
+	if p := Assess([]Container{NewContainer("shop", a, "web", nil)}, 1, nil, nil); p.Failure != "shop/web-1 could not start" {
 		t.Errorf("progress = %+v, want a failure to start", p)
 	}
 }

@@ -77,7 +77,7 @@ func (p *planner) planFeatureLevels(ctx context.Context) error {
 				"add the path to volumes, or upgrade all agents", j.Services[0], paths))
 		case !startsContainers(step):
 			p.warn(warning("service %q stores data in %s, which is lost when its container restarts: save it with `cluster compose cp`. "+
-				"The service's next update, or `up --force-recreate`, starts a container that keeps its data", j.Services[0], paths))
+				"The service's next update, or `cluster up --force-recreate`, starts a container that keeps its data", j.Services[0], paths))
 		case step.Action != project.ActionCreate && step.Action != project.ActionStart:
 			p.warn(warning("service %q loses what its old containers have stored in %s; the new ones keep such data", j.Services[0], paths))
 		}

@@ -179,7 +179,7 @@ func (e *Engine) pauseFailure(ctx context.Context, containers []Container, all b
 		}
 		paused, _ := e.client.FrozenTasks(ctx, c.AllocID, e.query()) // the next poll asks again
 		if slices.Contains(paused, c.Service) {
-			return c.Name + " is paused: resume it with `cluster compose unpause`"
+			return c.ContainerName + " is paused: resume it with `cluster compose unpause`"
 		}
 	}
 	return ""

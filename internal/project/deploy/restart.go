@@ -205,7 +205,7 @@ func (e *Engine) restartService(ctx context.Context, s Service) error {
 			}
 			return err
 		}
-		e.emit(StepDone{ContainerRestarted, NewContainer(e.config.Name, a, s.Name, nil).Name})
+		e.emit(StepDone{ContainerRestarted, NewContainer(e.config.Name, a, s.Name, nil).ContainerName})
 	}
 	return nil
 }

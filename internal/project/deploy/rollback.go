@@ -404,8 +404,8 @@ func (p *rollbackPlanner) findObstacle(ctx context.Context, job *cluster.Job, st
 		return fmt.Sprintf("the servers refuse its earlier version: %v", err), nil
 	}
 	if err == nil && len(colocate.Unplaceable(dryRun, nil)) > 0 {
-		p.warnf("no node can run the earlier version of job %q at the moment: `cluster job why%s %s` shows the reason after the rollback",
-			job.ID, p.namespaceArgument(), cluster.ShellWord(job.ID))
+		p.warnf("no node can run the earlier version of job %q at the moment: `%s` shows the reason after the rollback",
+			job.ID, p.command("why", job.ID))
 	}
 	return "", err
 }

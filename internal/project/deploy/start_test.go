@@ -86,7 +86,7 @@ func TestStartAndRestartFollowDependencies(t *testing.T) {
 		r.events = nil
 		f.must(r.Restart(r.ctx, services, StartOptions{Condition: func(string, string) string { return project.ConditionCompleted }}))
 		completed := slices.Index(r.events, Event(ServiceChanged{"migrate", ServiceCompleted}))
-		if restarted := slices.Index(r.events, Event(StepDone{ContainerRestarted, "shop-web-1"})); completed < 0 || restarted < completed {
+		if restarted := slices.Index(r.events, Event(StepDone{ContainerRestarted, "shop/web-1"})); completed < 0 || restarted < completed {
 			t.Errorf("events = %v, want web to restart after migrate has completed", r.events)
 		}
 	})

@@ -71,7 +71,7 @@ func (l *stopLimiter) kill(ctx context.Context, a api.AllocListStub) {
 	err := l.client.SignalAllocation(ctx, a.ID, cluster.AllocSignalRequest{Signal: "SIGKILL"}, l.query)
 	if cluster.CodeOf(err) == cluster.CodeForbidden {
 		select {
-		case l.denied <- fmt.Errorf("cannot kill %s: %w", a.Name, err):
+		case l.denied <- fmt.Errorf("cannot kill %s: %w", a.Container(""), err):
 		default:
 		}
 	}

@@ -130,7 +130,7 @@ func (e *Edit) Request(sealer vars.Sealer, id string, r api.ProjectRunRequest, u
 		}
 		r.ProjectRunOptions = api.ProjectRunOptions{Images: available}
 	case e.Source() == api.SourceCLI:
-		return reject(cluster.CodeRejected, "the cluster does not have its files: deploy it with `cluster compose up` or `cluster kube apply`, "+
+		return reject(cluster.CodeRejected, "the cluster does not have its files: deploy it with `cluster up`, "+
 			"or add its repository with `cluster project add`")
 	}
 	run := e.queue(id, r.Kind, api.TriggerUser)

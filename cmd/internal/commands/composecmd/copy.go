@@ -79,7 +79,7 @@ func copyFiles(c *cli.Context) error {
 	}
 	for _, r := range replicas {
 		if err := p.copyIn(source, file(r, destination)); err != nil {
-			return fmt.Errorf("copy %s to %s:%s: %w", source, r.Name, destination, err)
+			return fmt.Errorf("copy %s to %s:%s: %w", source, r.ContainerName, destination, err)
 		}
 	}
 	return nil

@@ -76,7 +76,7 @@ func printPort(c *cli.Context) error {
 			return nil
 		}
 	}
-	return cluster.Errorf(cluster.CodeNotFound, "container %s does not publish port %d/%s: see `cluster compose ps`", running[0].Name, port, cli.TruncateInput(protocol))
+	return cluster.Errorf(cluster.CodeNotFound, "container %s does not publish port %d/%s: see `cluster ps`", running[0].ContainerName, port, cli.TruncateInput(protocol))
 }
 
 // imageRow is the image of a container. Its JSON is printed by `compose images`.
@@ -86,10 +86,12 @@ type imageRow struct {
 	Repository    string
 	Tag           string
 	Size          int64 // in bytes; 0 unless the image was pushed
+
+	displayName string // see deploy.Container.ContainerName
 }
 
 func newImageRow(c deploy.ContainerStatus, pushed []api.ImageListStub) imageRow {
-	row := imageRow{ContainerName: c.Name}
+	row := imageRow{ContainerName: c.Name, displayName: c.ContainerName}
 	row.Repository, row.ID, _ = strings.Cut(c.Image, "@")
 	if i := strings.LastIndexByte(row.Repository, ':'); i > strings.LastIndexByte(row.Repository, '/') {
 		row.Repository, row.Tag = row.Repository[:i], row.Repository[i+1:]
@@ -148,7 +150,7 @@ func listImages(c *cli.Context) error {
 		if r.Size > 0 {
 			size = termfmt.Bytes(r.Size)
 		}
-		return []string{r.ContainerName, r.Repository, termfmt.OrNone(r.Tag), termfmt.OrNone(fmt.Sprintf("%.12s", r.hexID())), size}
+		return []string{r.displayName, r.Repository, termfmt.OrNone(r.Tag), termfmt.OrNone(fmt.Sprintf("%.12s", r.hexID())), size}
 	})
 }
 
@@ -230,7 +232,7 @@ func listProcesses(c *cli.Context) error {
 	for _, r := range slices.DeleteFunc(replicas, func(r replica) bool { return !r.isRunning() }) {
 		table, err := p.client.ContainerProcesses(c.Ctx(), r.AllocID, r.Service, p.query())
 		if err != nil {
-			return fmt.Errorf("container %s: %w", r.Name, err)
+			return fmt.Errorf("container %s: %w", r.ContainerName, err)
 		}
 		for _, process := range table.Processes {
 			row := []string{r.Service, strconv.Itoa(rollout.Number(r.alloc))}

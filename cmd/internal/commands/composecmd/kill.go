@@ -87,9 +87,9 @@ func (p *composeProject) signal(r replica, number int) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("signal container %s: %w", r.Name, err)
+		return fmt.Errorf("signal container %s: %w", r.ContainerName, err)
 	}
-	p.Out.Line("%s: sent %s to %s", p.Out.Clock(), request.Signal, r.Name)
+	p.Out.Line("%s: sent %s to %s", p.Out.Clock(), request.Signal, r.ContainerName)
 	return nil
 }
 
@@ -128,9 +128,9 @@ func waitForExit(c *cli.Context) error {
 	var result error
 	for _, one := range exited {
 		if one.State == deploy.Lost {
-			return fmt.Errorf("wait for container %s: node %s was lost, so the exit status is unknown", one.Name, one.Node)
+			return fmt.Errorf("wait for container %s: node %s was lost, so the exit status is unknown", one.ContainerName, one.Node)
 		}
-		if c.Out.Line("container %q exited with status code %d", one.Name, one.ExitCode); one.ExitCode != 0 {
+		if c.Out.Line("container %q exited with status code %d", one.ContainerName, one.ExitCode); one.ExitCode != 0 {
 			result = &cli.ExitStatus{Status: one.ExitCode}
 		}
 	}

@@ -55,11 +55,11 @@ func setPaused(c *cli.Context, frozen bool, outcome string) error {
 	var failures []error
 	for _, r := range replicas {
 		if frozen && p.isPaused(c.Ctx(), r.Container) {
-			failures = append(failures, fmt.Errorf("container %s is already paused: resume it with `cluster compose unpause`", r.Name))
+			failures = append(failures, fmt.Errorf("container %s is already paused: resume it with `cluster compose unpause`", r.ContainerName))
 		} else if err := p.client.FreezeTask(c.Ctx(), r.AllocID, r.Service, frozen, p.query()); err != nil {
-			failures = append(failures, fmt.Errorf("container %s was not %s: %w", r.Name, outcome, err))
+			failures = append(failures, fmt.Errorf("container %s was not %s: %w", r.ContainerName, outcome, err))
 		} else {
-			c.Out.Line("%s: %s %s", c.Out.Clock(), r.Name, outcome)
+			c.Out.Line("%s: %s %s", c.Out.Clock(), r.ContainerName, outcome)
 		}
 	}
 	return errors.Join(failures...)

@@ -26,7 +26,7 @@ func composePS(app *cli.App) *cli.Command {
 		Example: "cluster compose ps\ncluster compose -p shop ps -a --format json",
 		Flags: composeFlags(
 			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also list containers that have exited, or were only created"},
-			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only allocation IDs"},
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the IDs of the containers"},
 			&cli.BoolFlag{Name: "services", Usage: "print only the names of the services"},
 			&cli.StringSliceFlag{Name: "status", Usage: "list only containers in `STATE` created, running, paused, restarting, exited, lost, scheduled or stopped (repeatable)"},
 			&cli.StringSliceFlag{Name: "filter", Usage: "with `status=STATE`, the same as --status"},
@@ -156,7 +156,7 @@ func (p *composeProject) printContainers(containers []deploy.ContainerStatus) {
 		if p.Bool("no-trunc") {
 			image, ports = c.Image, formatPorts(c.Publishers, len(c.Publishers))
 		}
-		rows = append(rows, []string{c.Name, c.Service, image, c.Node, c.Status(), ports})
+		rows = append(rows, []string{c.ContainerName, c.Service, image, c.Node, c.Status(), ports})
 	}
 	p.Out.Table(rows)
 	if len(moving) > 0 {

@@ -52,7 +52,7 @@ func pullProject(c *cli.Context) error {
 	for _, image := range pulled {
 		outcome := "is up to date"
 		if image.Changed {
-			outcome = "has a new image, which the next `cluster compose up` deploys"
+			outcome = "has a new image, which the next `cluster up` deploys"
 		}
 		if !c.Bool("quiet") {
 			c.Out.Line("%s: %s %s", image.Service, image.Name, outcome)

@@ -82,7 +82,7 @@ func runOneOff(c *cli.Context) error {
 		return err
 	}
 	if c.IsSet("name") {
-		c.Out.Warn("--name has no effect: the container is named after its job, which `cluster compose ps` shows")
+		c.Out.Warn("--name has no effect: the container is named after its job, which `cluster ps` shows")
 	}
 	name := c.Args().First()
 	p, err := openProject(c, composeOptions(c, name))
@@ -150,7 +150,7 @@ func (r *oneOffRunner) translate() (err error) {
 func (r *oneOffRunner) withOneOff(remove bool, ready func(api.AllocListStub) bool, use func(api.AllocListStub) error) error {
 	defer func() {
 		if err := r.run.Finish(context.WithoutCancel(r.Ctx()), remove); err != nil {
-			r.Out.Warn("cannot clean up job %q: %v; `cluster compose down` removes it", r.run.Job.ID, err)
+			r.Out.Warn("cannot clean up job %q: %v; `cluster down` removes it", r.run.Job.ID, err)
 		}
 	}()
 	if err := r.run.Submit(r.Ctx()); err != nil {

@@ -31,6 +31,8 @@ func composeStats(app *cli.App) *cli.Command {
 // statsRow is the usage of a container, with the fields of `docker stats`. Unknown values are "--".
 type statsRow struct {
 	ID, Name, Container, CPUPerc, MemUsage, MemPerc, NetIO, BlockIO string
+
+	ContainerName string // see deploy.Container
 }
 
 const statsInterval = time.Second
@@ -54,7 +56,7 @@ func showStats(c *cli.Context) error {
 		}
 		titles := []string{"ID", "Name", "CPU %", "Mem Usage / Limit", "Mem %", "Net I/O", "Block I/O"}
 		err = printRows(c, format, rows, titles, func(r statsRow) []string {
-			return []string{r.ID, r.Name, r.CPUPerc, r.MemUsage, r.MemPerc, r.NetIO, r.BlockIO}
+			return []string{r.ID, r.ContainerName, r.CPUPerc, r.MemUsage, r.MemPerc, r.NetIO, r.BlockIO}
 		})
 		if err != nil || c.Bool("no-stream") {
 			return err
@@ -73,10 +75,10 @@ func (p *composeProject) sampleStats(nodeMemory map[cluster.ID]int) (rows []stat
 		return nil, err
 	}
 	for _, r := range slices.DeleteFunc(replicas, func(r replica) bool { return !r.isRunning() && !p.Bool("all") }) {
-		row := statsRow{termfmt.ID(r.AllocID, p.Bool("no-trunc")), r.Name, r.AllocID.String(), "--", "-- / --", "--", "-- / --", "-- / --"}
+		row := statsRow{termfmt.ID(r.AllocID, p.Bool("no-trunc")), r.Name, r.AllocID.String(), "--", "-- / --", "--", "-- / --", "-- / --", r.ContainerName}
 		if r.isRunning() {
 			if usage, err := p.client.AllocationStats(p.Ctx(), r.AllocID, p.query()); err != nil && p.Ctx().Err() == nil {
-				p.warnOnce(fmt.Sprintf("cannot read the usage of %s: %v", r.Name, err))
+				p.warnOnce(fmt.Sprintf("cannot read the usage of %s: %v", r.ContainerName, err))
 			} else if err != nil {
 				return nil, err
 			} else if task, measured := usage.Tasks[r.Service]; measured {

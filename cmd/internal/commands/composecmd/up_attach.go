@@ -139,7 +139,7 @@ func (p *composeProject) awaitAbort(ctx context.Context, services []deploy.Servi
 		switch {
 		case first != nil:
 		case c.State == deploy.Lost:
-			p.Out.Warn("node %s was lost, so the exit status of %s is unknown", c.Node, c.Name)
+			p.Out.Warn("node %s was lost, so the exit status of %s is unknown", c.Node, c.ContainerName)
 		case p.aborts(c):
 			first = &c
 			cancel()
@@ -154,7 +154,7 @@ func (p *composeProject) awaitAbort(ctx context.Context, services []deploy.Servi
 }
 
 func (p *composeProject) printExit(c deploy.Container) {
-	p.Out.Line("%s exited with code %d", c.Name, c.ExitCode)
+	p.Out.Line("%s exited with code %d", c.ContainerName, c.ExitCode)
 }
 
 // followLogs returns once the services have stopped.
@@ -196,7 +196,7 @@ func (p *composeProject) exitStatusOf(ctx context.Context, services []deploy.Ser
 		if status = exitcode.Failed; len(containers) > 0 {
 			status = containers[0].ExitCode
 		}
-		p.Out.Warn("%s has exited first, so service %q may have been stopped before it finished", first.Name, name)
+		p.Out.Warn("%s has exited first, so service %q may have been stopped before it finished", first.ContainerName, name)
 	}
 	if status == 0 {
 		return nil

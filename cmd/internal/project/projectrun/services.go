@@ -134,7 +134,7 @@ func ignoredPaths(plan *project.Plan, dir string) (sentences []string) {
 		used := slices.ContainsFunc(plan.Volumes, func(v project.VolumeStep) bool { return v.Name == path.Volume })
 		if _, err := os.Lstat(filepath.Join(dir, source)); err == nil && used && path.Storage == project.InPlace && !filepath.IsAbs(source) {
 			sentences = append(sentences, fmt.Sprintf("%s stays in place on its node, so the source's version of it is not deployed: "+
-				"edit it there, or run `cluster compose up --to-volume %[1]s` on that node.", project.DisplayPath(source)))
+				"edit it there, or run `cluster up --to-volume %[1]s` on that node.", project.DisplayPath(source)))
 		}
 	}
 	return sentences
@@ -160,7 +160,7 @@ func (r *run) describeHeld(held project.HeldJob, name func(id string) string) (a
 	}
 	return api.PlanStep{Kind: "service", Name: name(held.ID), Action: string(project.ActionNone), JobID: held.ID, Note: "not deployed, because " + reason},
 		fmt.Sprintf("Service %s is not deployed, because %s: run %s or %s%s.", name(held.ID), reason,
-			r.commandLine("project start", r.spec.Project), r.commandLine("job start", held.Stopped), then)
+			r.commandLine("start", r.spec.Project), r.commandLine("start", r.spec.Project+"/"+name(held.Stopped)), then)
 }
 
 // volumeSteps returns the steps for the volumes that a plan creates or changes.

@@ -201,7 +201,7 @@ func (d *Deployer) readFacts(ctx context.Context, n *Namespace) error {
 	n.failed = map[string]bool{}
 	for id, stub := range n.jobs {
 		if n.failed[id], err = d.hasFailed(ctx, stub); err != nil {
-			return fmt.Errorf("read the allocations of job %q: %w", id, err)
+			return fmt.Errorf("read the pods of job %q: %w", id, err)
 		}
 		if facts.OlderJobs[id] = true; stub.Type != cluster.JobTypeService || stub.Stop {
 			continue

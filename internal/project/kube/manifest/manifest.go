@@ -116,7 +116,7 @@ func (p parser) addObject(n *Node, fromChart bool) error {
 		}
 		return nil
 	case kind == "" && n.Get("services") != nil:
-		return p.errorf(n.Line, "this is a Compose file: deploy it with `cluster compose up`")
+		return p.errorf(n.Line, "this is a Compose file: deploy it with `cluster up`")
 	case kind == "" && fromChart && n.Get("Pulled") != nil: // Helm's note about a chart from a registry
 		return nil
 	case kind == "Kustomization" && strings.HasPrefix(n.Str("apiVersion"), "kustomize.config.k8s.io/"), kind == "" && n.Get("resources") != nil:

@@ -69,7 +69,7 @@ func TestRefusesBadInput(t *testing.T) {
 		"truncated JSON": {"{\"kind\": \"Pod\",\n\"a\": ", "f:2: invalid JSON"},
 		"no kind":        {object + "---\nreplicas: 3\n", "f:4: this is not a Kubernetes object"},
 		"text":           {"Error: no such chart\n", "not a Kubernetes object"},
-		"Compose":        {"services: {web: {image: a}}\n", "`cluster compose up`"},
+		"Compose":        {"services: {web: {image: a}}\n", "`cluster up`"},
 		"template":       {object + "metadata:\n  name: {{ .Release.Name }}\n", "f:4: this is a template of a Helm chart: apply its chart with `cluster kube apply -p NAME --chart CHART`"},
 		"kustomization":  {"resources: [a.yaml]\n", "`cluster kube apply -k"},
 		"Latin-1":        {object + "a: \xe9\n", "UTF-8"},
