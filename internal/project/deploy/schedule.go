@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -37,6 +38,26 @@ func (e *Engine) isEarlierRun(id string) bool {
 		}
 	}
 	return false
+}
+
+// Runs returns the tasks of a periodic job's unfinished runs, and of its last finished one.
+func (e *Engine) Runs(ctx context.Context, id string) (all []Service, _ error) {
+	for _, run := range slices.Sorted(maps.Keys(e.jobs)) {
+		if e.jobs[run].ParentID != id || e.isEarlierRun(run) {
+			continue
+		}
+		job, _, err := e.client.Job(ctx, run, e.query())
+		if isNotFound(err) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range taskNames(job) {
+			all = append(all, Service{name, job})
+		}
+	}
+	return all, nil
 }
 
 // endRuns stops the unfinished runs of a stopped job, and with purge removes all. It lists them itself,

@@ -93,6 +93,8 @@ func (v View) summarize(key Key, p *Project, jobs []*cluster.Job) (api.ProjectSu
 		s.Format, s.Location, s.Commit, s.DeployedAt = api.FormatCompose, last.Location, cmp.Or(last.LaterCommit, last.Commit), last.Time
 		if jobs[0].Meta[cluster.MetaKubeObject] != "" {
 			s.Format = api.FormatKubernetes
+		} else if !slices.ContainsFunc(jobs, (*cluster.Job).IsComposeService) {
+			s.Format = api.FormatJobs
 		}
 	}
 	services, counts := []api.ProjectService{}, map[api.ProjectHealth]int{}

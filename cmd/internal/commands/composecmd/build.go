@@ -66,7 +66,7 @@ func buildProject(c *cli.Context) error {
 			s.Build.SSH = append(s.Build.SSH, types.SSHKey{ID: id, Path: file})
 		}
 	}
-	builder := p.uploader().NewBuilder(p.source, p.warnOnce)
+	builder := p.uploader().NewBuilder(p.source, p.WarnOnce)
 	if builder.Job, err = buildflags.JobRequest(c); err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func buildProject(c *cli.Context) error {
 func (p *composeProject) warnOfBuildKeys(services []types.ServiceConfig) {
 	for _, problem := range p.translator().Translate(p.engine.Record()).Problems {
 		if problem.Code == project.ProblemBuild && slices.ContainsFunc(services, func(s types.ServiceConfig) bool { return s.Name == problem.Service }) {
-			p.warnOnce(problem.String())
+			p.WarnOnce(problem.String())
 		}
 	}
 }

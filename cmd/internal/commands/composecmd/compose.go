@@ -68,16 +68,14 @@ func ServiceNames(c *cli.Context, flags map[string][]string) []string {
 // composeProject is a project as one command sees it.
 type composeProject struct {
 	*cli.Context
+	*projectcli.Progress
 	name      string
 	namespace string
 	source    *composefile.Project // nil if the project was selected only by its name
 	files     *projectdir.Files
 
-	client    *api.Client         // nil until connect
-	engine    *deploy.Engine      // likewise
-	onPlanned func(*project.Plan) // prints the plan that the engine applies
-	confirmed []project.Confirmation
-	reported  map[string]bool // the warnings that were printed
+	client *api.Client    // nil until connect
+	engine *deploy.Engine // likewise
 }
 
 // loadProject reads a project's files.
@@ -87,7 +85,7 @@ func loadProject(c *cli.Context, o composefile.Options) (*composeProject, error)
 		return nil, err
 	}
 	home, _ := os.UserHomeDir()
-	p := &composeProject{Context: c, name: source.Name, source: source, files: &projectdir.Files{Dir: source.WorkingDir, Home: home}, reported: map[string]bool{}}
+	p := &composeProject{Context: c, name: source.Name, source: source, files: &projectdir.Files{Dir: source.WorkingDir, Home: home}, Progress: projectcli.NewProgress(c)}
 	return p, nil
 }
 
@@ -98,22 +96,23 @@ func openProject(c *cli.Context, o composefile.Options) (*composeProject, error)
 		return nil, err
 	}
 	for _, text := range p.source.Warnings {
-		p.warnOnce(text)
+		p.WarnOnce(text)
 	}
 	return p, p.connect(true)
 }
 
-// findProject selects a deployed project. It needs no file if the project's name is given.
+// findProject selects a deployed project. It needs no file if the project's name is given, and with -p
+// alone ignores the files of another project.
 func findProject(c *cli.Context, withRecord bool) (*composeProject, error) {
 	o := composeOptions(c)
 	name := cmp.Or(o.Name, c.App.Getenv("COMPOSE_PROJECT_NAME"))
+	byName := &composeProject{Context: c, name: name, Progress: projectcli.NewProgress(c)}
 	if name != "" && len(o.Files) == 0 && !withRecord {
-		p := &composeProject{Context: c, name: name, reported: map[string]bool{}}
-		return p, p.connect(false)
+		return byName, byName.connect(false)
 	}
 	p, err := loadProject(c, o)
-	if errors.Is(err, composefile.ErrNoFile) && name != "" {
-		p, err = &composeProject{Context: c, name: name, reported: map[string]bool{}}, nil
+	if errors.Is(err, composefile.ErrNoFile) && name != "" || err != nil && selectsByName(c) {
+		p, err = byName, nil
 	}
 	if errors.Is(err, composefile.ErrNoFile) {
 		return nil, fmt.Errorf("%w, or the project with -p", err)
@@ -121,8 +120,15 @@ func findProject(c *cli.Context, withRecord bool) (*composeProject, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p, p.connect(withRecord)
+	if err = p.connect(withRecord); err == nil && selectsByName(c) && p.origin() != p.engine.Record().Origin() {
+		p.source, p.files = nil, nil
+	}
+	return p, err
 }
+
+// selectsByName reports whether the command has -p without -f. That selects the whole project,
+// whatever files the directory has.
+func selectsByName(c *cli.Context) bool { return c.IsSet("project-name") && !c.IsSet("file") }
 
 // connect reads the namespace's jobs and, if the command needs it, the project's record.
 func (p *composeProject) connect(withRecord bool) (err error) {
@@ -150,7 +156,7 @@ func (p *composeProject) deployedServices(names []string, oneOffs bool) ([]deplo
 				cli.TruncateInput(missing.Service), p.name, strings.Join(slices.Sorted(maps.Keys(p.source.AllServices())), ", "))
 		}
 		missing.Service = cli.TruncateInput(missing.Service)
-		return nil, cluster.Errorf(cluster.CodeNotFound, "%w: see `cluster compose ps -a`, or start it with `cluster compose up`", missing)
+		return nil, cluster.Errorf(cluster.CodeNotFound, "%w: see `cluster ps`, or start it with `cluster up`", missing)
 	}
 	return services, err
 }
@@ -164,23 +170,9 @@ func (p *composeProject) isEnabled(flag, variable string) bool {
 	return p.Bool(flag) || !p.IsSet(flag) && slices.Contains([]string{"1", "true", "y", "yes"}, strings.ToLower(value))
 }
 
-// confirm asks the questions that the user has not agreed to yet.
-func (p *composeProject) confirm(needed []project.Confirmation) error {
-	for _, c := range needed {
-		if slices.Contains(p.confirmed, c) {
-			continue
-		}
-		if err := projectcli.Ask(p.Context, c.Question); err != nil {
-			return err
-		}
-		p.confirmed = append(p.confirmed, c)
-	}
-	return nil
-}
-
 // checkDirectory asks before a command changes a project that was deployed from another directory.
 func (p *composeProject) checkDirectory(verb string) error {
-	return p.confirm(p.engine.CheckOrigin(p.origin(), verb))
+	return p.AskAll(p.engine.CheckOrigin(p.origin(), verb))
 }
 
 func (p *composeProject) origin() project.Origin {
@@ -188,11 +180,4 @@ func (p *composeProject) origin() project.Origin {
 		return project.Origin{}
 	}
 	return project.Origin{Kind: project.FromDirectory, Location: p.source.WorkingDir}
-}
-
-func (p *composeProject) warnOnce(text string) {
-	if !p.reported[text] {
-		p.reported[text] = true
-		p.Out.Warn("%s", text)
-	}
 }

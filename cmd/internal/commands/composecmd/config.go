@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/project/projectcli"
 	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/jobspec/compose"
 )
@@ -237,7 +238,7 @@ func printServiceHashes(c *cli.Context, model *types.Project) error {
 
 // withImageDigests pins the images to the digests that a node finds for them now.
 func withImageDigests(c *cli.Context, model *types.Project) (*types.Project, error) {
-	p := &composeProject{Context: c, name: model.Name, reported: map[string]bool{}}
+	p := &composeProject{Context: c, name: model.Name, Progress: projectcli.NewProgress(c)}
 	if err := p.connect(false); err != nil {
 		return nil, err
 	}
@@ -253,7 +254,7 @@ func withImageDigests(c *cli.Context, model *types.Project) (*types.Project, err
 			case err == nil && !image.Pushed && image.Digest != "":
 				s.Image = cluster.QualifyImageName(s.Image) + "@" + image.Digest
 			case err == nil, s.Build != nil && cluster.CodeOf(err) == cluster.CodeNotFound:
-				p.warnOnce(fmt.Sprintf("image %s keeps its tag, because it does not come from a registry", s.Image))
+				p.WarnOnce(fmt.Sprintf("image %s keeps its tag, because it does not come from a registry", s.Image))
 			default:
 				return nil, fmt.Errorf("look up the digest of service %q: %w", name, err)
 			}

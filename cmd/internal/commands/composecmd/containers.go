@@ -103,11 +103,11 @@ func (p *composeProject) removeJobs(ids []string) error {
 	return deploy.RetryStale(func() error {
 		plan, err := p.engine.PlanDown(p.Ctx(), deploy.DownRequest{Origin: p.origin(), Jobs: ids})
 		if err == nil {
-			err = p.confirm(plan.Confirmations)
+			err = p.AskAll(plan.Confirmations)
 		}
 		if err != nil {
 			return err
 		}
-		return p.engine.Down(p.Ctx(), plan, p.confirmed)
+		return p.engine.Down(p.Ctx(), plan, p.Confirmed)
 	})
 }

@@ -70,25 +70,7 @@ func (p *composeProject) remove(newRequest func() (deploy.DownRequest, error)) e
 	if err := p.checkDirectory("Remove"); err != nil {
 		return err
 	}
-	return p.withStopTimeout(func() error { return deploy.RetryStale(func() error { return p.planAndRemove(newRequest) }) })
-}
-
-func (p *composeProject) planAndRemove(newRequest func() (deploy.DownRequest, error)) error {
-	request, err := newRequest()
-	if err != nil {
-		return err
-	}
-	plan, err := p.engine.PlanDown(p.Ctx(), request)
-	if err != nil {
-		return err
-	}
-	if err := p.confirm(plan.Confirmations); err != nil {
-		return err
-	}
-	if len(plan.Jobs)+len(plan.Collected)+len(plan.Volumes)+len(plan.Confirmations) == 0 {
-		p.Out.Line("Project %q has nothing to remove", p.name)
-	}
-	return p.engine.Down(p.Ctx(), plan, p.confirmed)
+	return p.withStopTimeout(func() error { return p.Remove(p.engine, newRequest) })
 }
 
 // downRequest returns what the flags and the project's files select.
@@ -100,7 +82,9 @@ func (p *composeProject) downRequest() (r deploy.DownRequest, err error) {
 	if p.NArg() > 0 {
 		r.Jobs, err = p.selectJobs()
 	} else if p.source != nil {
-		r.KeepJobs = p.unselectedJobs()
+		if !selectsByName(p.Context) {
+			r.KeepJobs = p.unselectedJobs()
+		}
 		for _, v := range p.source.Volumes {
 			if v.External {
 				r.KeepVolumes = append(r.KeepVolumes, v.Name)
@@ -111,10 +95,9 @@ func (p *composeProject) downRequest() (r deploy.DownRequest, err error) {
 }
 
 // selectServices returns the deployed services that the arguments name, or else all but the orphans.
-// -p without -f selects the whole project, whatever files the directory has.
 func (p *composeProject) selectServices() ([]deploy.Service, error) {
 	services, err := p.deployedServices(p.Args().Slice(), false)
-	if p.NArg() > 0 || p.IsSet("project-name") && !p.IsSet("file") {
+	if p.NArg() > 0 || selectsByName(p.Context) {
 		return services, err
 	}
 	var orphans []string
@@ -201,7 +184,7 @@ func (p *composeProject) withStopTimeout(run func() error) error {
 		}
 	}
 	if len(shorter) > 0 {
-		p.warnOnce(fmt.Sprintf("--timeout cannot extend the grace period of %s: set stop_grace_period", strings.Join(shorter, ", ")))
+		p.WarnOnce(fmt.Sprintf("--timeout cannot extend the grace period of %s: set stop_grace_period", strings.Join(shorter, ", ")))
 	}
 	defer p.engine.LimitStops(p.Ctx(), time.Duration(min(seconds, math.MaxInt32))*time.Second)()
 	return run()
@@ -230,7 +213,7 @@ func findProjectJobs(c *cli.Context) (*composeProject, []string, error) {
 }
 
 func (p *composeProject) errNotDeployed() error {
-	return cluster.Errorf(cluster.CodeNotFound, "project %q has no services in namespace %q: start it with `cluster compose up`, or see `cluster compose ls`", p.name, p.namespace)
+	return cluster.Errorf(cluster.CodeNotFound, "project %q has no services in namespace %q: start it with `cluster up`, or see `cluster compose ls`", p.name, p.namespace)
 }
 
 const startCommandName = "start"
@@ -266,12 +249,7 @@ func (p *composeProject) dependency(service, other string) project.Dependency {
 		d := p.source.AllServices()[service].DependsOn[other]
 		return project.Dependency{Condition: d.Condition, Restart: d.Restart}
 	}
-	for _, d := range p.engine.Record().Dependencies[project.JobID(p.name, service)] {
-		if d.Service == other {
-			return d
-		}
-	}
-	return project.Dependency{}
+	return p.engine.Dependency(service, other)
 }
 
 func composeRestart(app *cli.App) *cli.Command {
@@ -299,7 +277,7 @@ func restartServices(c *cli.Context) error {
 		services = slices.DeleteFunc(services, func(s deploy.Service) bool { return s.Job.Meta[project.MetaHookOf] != "" })
 	}
 	if err == nil && !c.Bool("no-deps") {
-		services, err = p.withRestartedDependents(services)
+		services, err = p.engine.WithRestartedDependents(c.Ctx(), services, p.dependency)
 	}
 	if err != nil {
 		return err
@@ -318,21 +296,6 @@ func restartServices(c *cli.Context) error {
 		return err
 	}
 	return p.explain(p.engine.Start(c.Ctx(), ids, p.startOptions()))
-}
-
-// withRestartedDependents adds the services that depend on one of them with restart: true, unless they
-// are stopped.
-func (p *composeProject) withRestartedDependents(services []deploy.Service) ([]deploy.Service, error) {
-	all, err := p.deployedServices(nil, false)
-	for i := 0; i < len(services); i++ {
-		for _, other := range all {
-			listed := slices.ContainsFunc(services, func(s deploy.Service) bool { return s.Name == other.Name })
-			if !listed && !other.Job.Stop && p.dependency(other.Name, services[i].Name).Restart {
-				services = append(services, other)
-			}
-		}
-	}
-	return services, err
 }
 
 func composeRemove(app *cli.App) *cli.Command {

@@ -46,7 +46,7 @@ func translateOffline(c *cli.Context, o composefile.Options) (*composeProject, *
 		return nil, nil, nil, err
 	}
 	for _, text := range p.source.Warnings {
-		p.warnOnce(text)
+		p.WarnOnce(text)
 	}
 	bundle, err := p.newEngine(nil).Check(p.input(p.translator()), o.Services)
 	return p, bundle, bundle.Select(o.Services, false), p.explain(err)

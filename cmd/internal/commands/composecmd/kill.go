@@ -59,7 +59,7 @@ func killContainers(c *cli.Context) error {
 			_, err := p.client.DeregisterJob(c.Ctx(), r.job.ID, false, p.query())
 			stopped, failures = append(stopped, r.job.ID), append(failures, err)
 		} else if signal == sigkill && !hasOwner {
-			p.warnOnce(fmt.Sprintf("service %q shares the network of another, so its restart policy applies: to stop both, kill that service", r.Service))
+			p.WarnOnce(fmt.Sprintf("service %q shares the network of another, so its restart policy applies: to stop both, kill that service", r.Service))
 		}
 	}
 	if err := errors.Join(failures...); err != nil {

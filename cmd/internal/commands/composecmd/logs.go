@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
@@ -156,7 +157,11 @@ func (p *composeProject) logStreamers(services []deploy.Service, tail int) (stre
 			if p.Bool("no-log-prefix") {
 				return ""
 			}
-			return p.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], termfmt.Pad(fmt.Sprintf("%s-%d", s.Name, rollout.Number(a)), width)) + " | "
+			label := fmt.Sprintf("%s-%d", s.Name, rollout.Number(a))
+			if a.ContainerName != "" && s.Job.IsSystem() {
+				label = strings.TrimPrefix(a.Container(s.Name), p.name+"/") // Docker omits the project
+			}
+			return p.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], termfmt.Pad(label, width)) + " | "
 		}
 		streamers = append(streamers, l)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/cmd/internal/project/projectcli"
 	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
@@ -164,7 +165,7 @@ func (p *composeProject) printContainers(containers []deploy.ContainerStatus) {
 	}
 }
 
-// printSummary prints the containers and the ingress routes of the project after `up`.
+// printSummary prints the containers and the URLs of the project after `up`.
 func (p *composeProject) printSummary(plan *project.Plan) error {
 	if err := p.engine.LoadJobs(p.Ctx()); err != nil {
 		return err
@@ -181,11 +182,18 @@ func (p *composeProject) printSummary(plan *project.Plan) error {
 		p.Out.Line("")
 	}
 	p.printContainers(append(containers, p.engine.Schedules(services, containers, p.App.Now())...))
-	for _, j := range plan.Jobs {
-		if len(j.Hosts) > 0 {
-			p.Out.Line("The ingress routes %s to %s", strings.Join(j.Hosts, ", "), strings.Join(j.Services, ", "))
+	var urls []cli.Pair
+	described, _, err := p.client.Project(p.Ctx(), p.name, p.query())
+	if err == nil {
+		for _, s := range described.Services {
+			urls = append(urls, projectcli.URLPairs(p.name+"/"+s.Name, s.URLs)...)
+		}
+	} else { // the servers are older, or the token is for single jobs
+		for _, j := range plan.Jobs {
+			urls = append(urls, projectcli.URLPairs(p.name+"/"+j.Services[0], j.Hosts)...)
 		}
 	}
+	p.Out.Columns("URLs", urls, 0)
 	return nil
 }
 

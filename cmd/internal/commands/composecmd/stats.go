@@ -78,7 +78,7 @@ func (p *composeProject) sampleStats(nodeMemory map[cluster.ID]int) (rows []stat
 		row := statsRow{termfmt.ID(r.AllocID, p.Bool("no-trunc")), r.Name, r.AllocID.String(), "--", "-- / --", "--", "-- / --", "-- / --", r.ContainerName}
 		if r.isRunning() {
 			if usage, err := p.client.AllocationStats(p.Ctx(), r.AllocID, p.query()); err != nil && p.Ctx().Err() == nil {
-				p.warnOnce(fmt.Sprintf("cannot read the usage of %s: %v", r.ContainerName, err))
+				p.WarnOnce(fmt.Sprintf("cannot read the usage of %s: %v", r.ContainerName, err))
 			} else if err != nil {
 				return nil, err
 			} else if task, measured := usage.Tasks[r.Service]; measured {

@@ -156,7 +156,7 @@ func up(c *cli.Context, o composefile.Options, dryRun bool) (changes bool, err e
 		projectcli.RecordRevision(p.Context, p.client, p.namespace, p.name, request.Origin.Location)
 	}
 	if plan != nil && len(plan.DockerContainers) > 0 {
-		defer p.Out.Line("Docker's volumes are unchanged. To go back to them, run `cluster compose down` and `docker compose up -d --force-recreate`")
+		defer p.Out.Line("Docker's volumes are unchanged. To go back to them, run `cluster down` and `docker compose up -d --force-recreate`")
 	}
 	switch {
 	case attaches(c) && plan != nil:
@@ -206,9 +206,9 @@ func (p *composeProject) awaitStarted(ids []string) error {
 	case p.Ctx().Err() != nil:
 		return p.explain(deploy.ErrStoppedWaiting)
 	case err != nil:
-		p.Out.Warn("cannot tell whether the containers have started: %v: see `cluster compose ps`", err)
+		p.Out.Warn("cannot tell whether the containers have started: %v: see `cluster ps`", err)
 	case len(starting) > 0:
-		p.Out.Warn("stopped waiting for %s, whose containers are still starting or being replaced: see `cluster compose ps`", strings.Join(starting, ", "))
+		p.Out.Warn("stopped waiting for %s, whose containers are still starting or being replaced: see `cluster ps`", strings.Join(starting, ", "))
 	}
 	return nil
 }
@@ -272,7 +272,7 @@ func (p *composeProject) planAndApply(in deploy.Input, request project.Request, 
 	if err := p.checkDirectory("Change"); err != nil {
 		return nil, err
 	}
-	p.onPlanned = func(plan *project.Plan) {
+	p.OnPlanned = func(plan *project.Plan) {
 		final = plan
 		show(plan)
 	}
@@ -284,10 +284,10 @@ func (p *composeProject) planAndApply(in deploy.Input, request project.Request, 
 		if len(plan.Builds) > 0 && p.Bool("no-build") {
 			return fmt.Errorf("deploy service %q: its image has not been built: omit --no-build", plan.Builds[0].Service)
 		}
-		if err := p.confirm(plan.Confirmations); err != nil {
+		if err := p.AskAll(plan.Confirmations); err != nil {
 			return err
 		}
-		return p.engine.Apply(p.Ctx(), in, plan, deploy.ApplyOptions{Confirmed: p.confirmed,
+		return p.engine.Apply(p.Ctx(), in, plan, deploy.ApplyOptions{Confirmed: p.Confirmed,
 			Detach: p.Bool("detach") && !p.Bool("wait") || attaches(p.Context), Timeout: p.waitTimeout()})
 	})
 	return final, p.explain(err)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
@@ -177,7 +178,7 @@ func (s *session) apply() error { return s.explainFailure(s.confirmAndApply()) }
 // explainFailure adds a diagnosis and an exit status to the error of a wait for workloads.
 func (s *session) explainFailure(err error) error {
 	if errors.Is(err, deploy.ErrStoppedWaiting) {
-		s.Out.Line("Stopped waiting. Workloads that have started keep running: see `cluster kube get`")
+		s.Out.Line("Stopped waiting. Workloads that have started keep running: see `cluster ps`")
 		return &cli.ExitStatus{Status: exitcode.Interrupted}
 	}
 	failed, ok := errors.AsType[*kubedeploy.NotReadyError](err)
@@ -185,7 +186,7 @@ func (s *session) explainFailure(err error) error {
 		return err
 	}
 	namespace := failed.Namespace.Name
-	projectcli.PrintDiagnoses(s.Context, s.deployer.Client, namespace, failed.StartError)
+	diagnosed := projectcli.PrintDiagnoses(s.Context, s.deployer.Client, namespace, failed.StartError)
 	var lines []string
 	for _, f := range failed.Failures {
 		if f.TimedOut {
@@ -193,6 +194,9 @@ func (s *session) explainFailure(err error) error {
 		}
 		lines = append(lines, s.describe(namespace, f.Service)+": "+f.Reason)
 	}
-	return &cli.ExitStatus{Status: exitcode.Failed, Cause: fmt.Errorf("%s\nSee `cluster kube get -n %s pods` and `cluster kube logs -n %[2]s %s`",
-		strings.Join(lines, "\n"), namespace, failed.Namespace.Workload(failed.Failures[0].Service).Ref)}
+	if first := failed.Namespace.Workload(failed.Failures[0].Service); !diagnosed { // otherwise it has its own next steps
+		key := cluster.JobKey{Namespace: namespace, ID: first.Project + "/" + first.JobID}
+		lines = append(lines, fmt.Sprintf("See `%s` and `%s`", s.NameCommand("why", key), s.NameCommand("logs", key)))
+	}
+	return &cli.ExitStatus{Status: exitcode.Failed, Cause: errors.New(strings.Join(lines, "\n"))}
 }

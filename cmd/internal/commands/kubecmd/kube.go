@@ -28,7 +28,7 @@ func Command(app *cli.App) *cli.Command {
 	return cli.ParentCommand(cli.KubeCommandName, "run Kubernetes manifests, Helm charts and kustomizations",
 		kubeApply(app), kubeDiff(app), kubeGet(app), kubeLogs(app), kubeExec(app), kubeDelete(app), kubeCreate(app), kubeConvert(app),
 		kubeRollout(app), kubeScale(app),
-		replacedCommand(app, "describe", "`cluster job why NAME` explains a workload's state, and `cluster kube get KIND/NAME -o yaml` prints an object"))
+		replacedCommand(app, "describe", "`cluster why PROJECT/NAME` explains a workload's state, and `cluster kube get KIND/NAME -o yaml` prints an object"))
 }
 
 // replacedCommand returns a hidden command of kubectl that only says what to use instead. path has the words

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -55,9 +56,10 @@ type containerRow struct {
 	Namespace, JobID string
 	AllocID          cluster.ID `json:",omitzero"`
 	Image, Node      string
-	// State is that of a deploy.Container; without one it is pending, stopped, scheduled or completed.
+	// State is that of a deploy.Container; without one it is pending, stopped, scheduled, parameterized or completed.
 	State, Health      string
 	ExitCode, Restarts int
+	NextRun            time.Time         `json:",omitzero"`  // of a scheduled service
 	ServiceHealth      api.ProjectHealth `json:",omitempty"` // unknown outside a project
 	URLs               []string          // of the service
 
@@ -144,7 +146,7 @@ func (s *selection) containers() (rows []containerRow, _ error) {
 		if i := slices.IndexFunc(described, func(d api.ProjectService) bool { return d.JobID == service.Job.ID }); i >= 0 && service.Name == service.Job.DisplayName() {
 			base.ServiceHealth, base.URLs = described[i].Health, append(base.URLs, described[i].URLs...)
 		}
-		containers, err := engine.Status(s.Ctx(), engineServices(service))
+		containers, err := s.readService(engine, service)
 		if err != nil {
 			return nil, err
 		}
@@ -152,8 +154,8 @@ func (s *selection) containers() (rows []containerRow, _ error) {
 		for _, c := range containers {
 			row := base
 			row.ContainerName, row.AllocID, row.Image, row.Node, row.status = c.ContainerName, c.AllocID, c.Image, c.Node, c.Status()
-			row.State, row.Health, row.ExitCode, row.Restarts = c.State, c.Health, c.ExitCode, c.Restarts
-			if s.Project == "" && len(project.Tasks(service.Job)) > len(service.Job.TaskGroups) {
+			row.State, row.Health, row.ExitCode, row.Restarts, row.NextRun = c.State, c.Health, c.ExitCode, c.Restarts, c.NextRun
+			if s.Project == "" && len(project.Tasks(service.Job)) > len(service.Job.TaskGroups) && !c.AllocID.IsZero() {
 				row.ContainerName += "/" + c.Service
 			}
 			if s.SelectsContainer(row.ContainerName) {
@@ -171,6 +173,25 @@ func (s *selection) containers() (rows []containerRow, _ error) {
 	return rows, nil
 }
 
+// readService returns a service's containers. A scheduled one has those of its unfinished runs, and
+// a row for the schedule.
+func (s *selection) readService(engine *deploy.Engine, service target.Service) ([]deploy.ContainerStatus, error) {
+	tasks := engineServices(service)
+	if !service.Job.IsPeriodic() {
+		return engine.Status(s.Ctx(), tasks)
+	}
+	if err := engine.LoadJobs(s.Ctx()); err != nil {
+		return nil, err
+	}
+	runs, err := engine.Runs(s.Ctx(), service.Job.ID)
+	if err != nil {
+		return nil, err
+	}
+	containers, err := engine.Status(s.Ctx(), runs)
+	schedule := engine.Schedules(tasks[:1], containers, s.App.Now())
+	return append(slices.DeleteFunc(containers, func(c deploy.ContainerStatus) bool { return c.State == deploy.Exited }), schedule...), err
+}
+
 // engineServices returns a service's tasks, which are the services of the engine.
 func engineServices(s target.Service) (all []deploy.Service) {
 	for _, task := range project.Tasks(s.Job) {
@@ -185,8 +206,8 @@ func stateWithoutContainers(job *cluster.Job) string {
 	switch {
 	case job.Stop:
 		return "stopped"
-	case job.IsTemplate():
-		return "scheduled"
+	case job.IsParameterized():
+		return "parameterized"
 	case job.Status == cluster.JobStatusDead && job.IsBatch():
 		return "completed"
 	case !job.IsSystem() && !slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Count > 0 }):

@@ -133,17 +133,3 @@ func URLPairs(service string, urls []string) (pairs []cli.Pair) {
 	}
 	return pairs
 }
-
-// PrintURLs prints where a project's services can be reached, and reports whether the project could be read.
-func PrintURLs(c *cli.Context, client *api.Client, namespace, name string) bool {
-	p, _, err := client.Project(c.Ctx(), name, api.Query{Namespace: namespace})
-	if err != nil {
-		return false
-	}
-	var pairs []cli.Pair
-	for _, s := range p.Services {
-		pairs = append(pairs, URLPairs(name+"/"+s.Name, s.URLs)...)
-	}
-	c.Out.Columns("URLs", pairs, 0)
-	return true
-}

@@ -60,7 +60,7 @@ func RecordRevision(c *cli.Context, client *api.Client, namespace, name, locatio
 	err := client.CreateProjectRevision(c.Ctx(), name, api.ProjectRevisionRequest{Location: location}, api.Query{Namespace: namespace})
 	silent := []cluster.Code{cluster.CodeNotFound, cluster.CodeMethod, cluster.CodeRejected, cluster.CodeForbidden}
 	if err != nil && c.Ctx().Err() == nil && !slices.Contains(silent, cluster.CodeOf(err)) {
-		c.Out.Warn("cannot add this deployment to the history of project %q, so `cluster project rollback` cannot return to it: %v", name, err)
+		c.Out.Warn("cannot add this deployment to the history of project %q, so `cluster rollback` cannot return to it: %v", name, err)
 	}
 }
 
