@@ -70,7 +70,7 @@ func (c placementContext) placementProblems(j *selectedJob) (problems []project.
 				Text: "the Docker socket needs a node with Docker Engine, and no suitable node has it: " +
 					`install Docker on one and set engine = "docker" in its plugin "docker" config, or remove the mount`})
 		} else if !explained || failsConstraints(failure) {
-			problems = append(problems, c.failureProblems(j.spec, group, failure)...)
+			problems = append(problems, c.failureProblems(j.spec, group, failure, allowable)...)
 		}
 	}
 	return problems
@@ -86,8 +86,9 @@ func lacksDockerEngine(r cluster.Rejection) bool {
 	return r.Attribute == "${attr.driver.docker.version}"
 }
 
-// failureProblems explains why no node can run a group.
-func (c placementContext) failureProblems(job *cluster.Job, group string, failure cluster.AllocMetric) (problems []project.Problem) {
+// failureProblems explains why no node can run a group. allowable means that an AllowanceError will have the
+// remedy for the options that are not allowed.
+func (c placementContext) failureProblems(job *cluster.Job, group string, failure cluster.AllocMetric, allowable bool) (problems []project.Problem) {
 	service, at := job.Group(group).Tasks[0].Name, cluster.Path("").Label("group", group)
 	add := func(code project.ProblemCode, path cluster.Path, text string) {
 		problems = append(problems, project.Problem{Code: code, Service: service, Path: path, Text: text, Fatal: true})
@@ -103,6 +104,8 @@ func (c placementContext) failureProblems(job *cluster.Job, group string, failur
 		case r.Code == cluster.PlacementShareInUse:
 			add("", at.Field("volume"), r.Detail+", and this service cannot run beside it: stop the other writers so that all start on a suitable node, "+
 				"or mount the volume read-only")
+		case r.Code == cluster.PlacementOption && allowable:
+			add(project.ProblemUnrunnable, at.Label("task", r.Task).Field("config").Field(r.Option), r.Detail)
 		case r.Code == cluster.PlacementVolumeMissing && c.volumes[r.Volume].Name == "":
 			add(project.ProblemVolumeMissing, at.Field("volume"), c.describeMissingVolume(r.Volume, job.Namespace))
 		}
@@ -213,6 +216,8 @@ func describeRejection(r cluster.PlacementReason, namespace string) string {
 		return fmt.Sprintf("volume %q allows one container at a time: run one replica, and stop the volume's other users", r.Volume)
 	case cluster.PlacementDistinctHosts, cluster.PlacementDistinctProperty:
 		return "its placement rules keep replicas apart, and too few nodes are suitable: run fewer replicas, or add a node"
+	case cluster.PlacementOption:
+		return r.Detail + ": " + r.Remedy
 	case cluster.PlacementVolumeMissing:
 		return fmt.Sprintf("volume %q is on another node", r.Volume)
 	}

@@ -56,6 +56,8 @@ func TestCommonMistakesGetOneMessageInComposeTerms(t *testing.T) {
 				"no ready node has the label disk=ssd: set it with `cluster node meta apply -node-id NODE disk=ssd`"},
 			{cluster.AllocMetric{NodePool: "big"}, cluster.Problems{{Path: "node_pool", Text: `node pool "big" has no nodes, so the job will wait for one`}},
 				"services.web.x-cluster.pool: no node can run it: node pool \"big\" has no ready node: `cluster node pool list` shows the pools"},
+			{filteredBy(cluster.PlacementReason{Code: cluster.PlacementOption, Task: "web", Option: "mount", Detail: "the host path /srv is not allowed", Remedy: "REMEDY"}),
+				cluster.Problems{{Code: cluster.ProblemAllowance}}, "services.web.volumes: the host path /srv is not allowed"},
 			{cluster.AllocMetric{}, cluster.Problems{{Code: cluster.ProblemAllowance}, {Code: cluster.ProblemUnrunnable,
 				Path:    group.Label("task", "web").Field("config").Field("privileged"),
 				Subject: `a privileged container is not allowed; set allow_privileged = true in a node's plugin "docker" config`}},

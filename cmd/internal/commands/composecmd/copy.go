@@ -70,7 +70,7 @@ func copyFiles(c *cli.Context) error {
 	}
 	if fromService != "" {
 		if err := p.copyOut(file(replicas[0], source), destination); err != nil {
-			return fmt.Errorf("copy %s:%s to %s: %w", replicas[0].Name, source, destination, err)
+			return fmt.Errorf("copy %s:%s to %s: %w", replicas[0].ContainerName, source, destination, err)
 		}
 		return nil
 	}
