@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/ingresssettings"
 )
 
 // ApplicationQuery selects applications; see api.ApplicationsList.
@@ -96,7 +97,7 @@ func (v View) applicationURLs(jobs []*cluster.Job, ports map[string]string) []st
 		if job.Stop {
 			continue
 		}
-		own := routeURLs(job, ports)
+		own := routeURLs(job, ports, ingresssettings.DefaultDomains(v.Snapshot))
 		if routes = append(routes, own...); len(own) == 0 { // otherwise its ports are usually only the route's backends
 			published = append(published, v.portURLs(job)...)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/internal/text/routeurl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/ingresssettings"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
@@ -57,11 +58,11 @@ func (v View) Project(key Key) *api.Project {
 	}
 	out := &api.Project{Volumes: v.volumes(key, jobs), Problems: []api.Problem{}, Runs: []api.ProjectRun{}}
 	out.ProjectSummary, out.Services = v.summarize(key, p, jobs)
-	ports := ingressPorts(v.Snapshot)
+	ports, domains := ingressPorts(v.Snapshot), ingresssettings.DefaultDomains(v.Snapshot)
 	for i, job := range jobs {
 		out.Services[i].Images = imagesOf(job)
 		if !job.Stop {
-			out.Services[i].URLs = append(routeURLs(job, ports), v.portURLs(job)...)
+			out.Services[i].URLs = append(routeURLs(job, ports, domains), v.portURLs(job)...)
 		}
 	}
 	if p == nil {
@@ -266,12 +267,12 @@ func ingressPorts(sn *state.Snapshot) map[string]string {
 	return nil
 }
 
-func routeURLs(job *cluster.Job, ports map[string]string) (urls []string) {
+func routeURLs(job *cluster.Job, ports map[string]string, domains []string) (urls []string) {
 	var parts []route.ServiceRoutes
 	for i := range job.TaskGroups {
 		for _, s := range job.TaskGroups[i].AllServices() {
 			if cluster.HasIngressTags(s.Tags) {
-				part, _ := route.ParseTags(route.TaggedService{Origin: route.Origin{Namespace: job.Namespace, Job: job.ID, From: s.Name}, Tags: s.Tags})
+				part, _ := route.ParseTags(route.TaggedService{Origin: route.Origin{Namespace: job.Namespace, Job: job.ID, From: s.Name}, Tags: s.Tags, Domains: domains})
 				parts = append(parts, part)
 			}
 		}
@@ -285,7 +286,11 @@ func routeURLs(job *cluster.Job, ports map[string]string) (urls []string) {
 		if r.Protocol != route.HTTP || ports[scheme] == "" {
 			continue
 		}
-		for _, target := range routeurl.Targets(r.Rule) {
+		targets := routeurl.Targets(r.Rule)
+		for _, target := range targets {
+			if !strings.Contains(target.Host, ".") && slices.ContainsFunc(targets, func(other routeurl.Target) bool { return strings.HasPrefix(other.Host, target.Host+".") }) {
+				continue // the name without a default domain, which only containers can resolve
+			}
 			if ports[scheme] != usualPort {
 				target.Host += ":" + ports[scheme]
 			}
