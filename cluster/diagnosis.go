@@ -489,6 +489,9 @@ func (di *DiagnosisInput) serviceNotes(slots map[string][]*allocSlot) (notes []s
 					behind++
 				}
 			}
+			if di.Job.IsComposeService() && !HasIngressTags(s.Tags) {
+				continue // its user has declared no service
+			}
 			if !strings.Contains(s.Name, "${") && len(slots[g.Name]) > 0 {
 				notes = append(notes, fmt.Sprintf("service %q routes to %s", s.Name, pluralize(behind, "allocation", "allocations")))
 			}

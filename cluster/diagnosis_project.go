@@ -111,7 +111,7 @@ func (di *DiagnosisInput) useProjectTerms(d *Diagnosis) {
 		names = append(names, "the job was", "it was", "a periodic job: it is launched on a schedule", "scheduled", "latest launch", "last run")
 	}
 	if di.Job.IsComposeService() {
-		names = append(names, "service "+strconv.Quote(cmp.Or(di.Job.ParentID, di.Job.ID)), d.Name)
+		names = append(names, "service "+strconv.Quote(cmp.Or(di.Job.ParentID, di.Job.ID)), d.Name, "its image's HEALTHCHECK", "its health check")
 	}
 	replacer := strings.NewReplacer(names...)
 	reword := func(text string) string {

@@ -175,6 +175,9 @@ func PrintDiagnosis(o *cli.Output, d *cluster.Diagnosis, verbose bool) {
 			break
 		}
 		cause.Remedies = slices.DeleteFunc(slices.Clone(cause.Remedies), func(r cluster.Remedy) bool { return slices.Contains(shown, r) })
+		if i > 0 && d.Name != "" && cause.Code == cluster.CauseRolloutFailed && len(cause.Remedies) == 0 {
+			continue // it only repeats the first cause
+		}
 		shown = append(shown, cause.Remedies...)
 		printCause(o, d.Name, &cause, i > 0, verbose)
 	}
