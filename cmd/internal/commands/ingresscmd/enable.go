@@ -90,7 +90,7 @@ func changeIngress(c *cli.Context, client *api.Client, change api.IngressChange)
 func printSettings(o *cli.Output, s api.IngressSettings) {
 	var pairs []cli.Pair
 	for _, row := range ingresssetup.Describe(s) {
-		pairs = append(pairs, cli.Pair{row.Name, termfmt.OneLine(row.Value)})
+		pairs = append(pairs, cli.Pair{Key: row.Name, Value: termfmt.OneLine(row.Value)})
 	}
 	o.Pairs(pairs)
 }

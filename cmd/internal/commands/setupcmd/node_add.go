@@ -27,7 +27,7 @@ func NodeAdd(app *cli.App) *cli.Command {
 		Long: "Each host joins as a client, which runs tasks, or with -server as a server, which runs tasks too.\n" +
 			"Three servers tolerate the loss of one. No host is changed unless all pass their checks.\n\n" + setupHelp,
 		Example: "cluster node add -server root@second root@third\ncluster node add -binary dist -name garage pi@192.168.1.40\n" +
-			"cluster node add -config ingress.hcl -advertise eth1 ubuntu@web1 ubuntu@web2",
+			"cluster node add -advertise eth1 ubuntu@web1 ubuntu@web2",
 		Flags:         append([]cli.Flag{&cli.BoolFlag{Name: "server", Usage: "join as servers, with remote access to their API"}}, setupFlags()...),
 		RunWithClient: addNodes,
 	})
