@@ -4,10 +4,8 @@ package work
 
 import (
 	"cmp"
-	"context"
 	"io"
 	"net/http"
-	"os"
 	"strconv"
 	"time"
 
@@ -30,19 +28,17 @@ func (n *Node) serveVolumeDirectory(v cluster.Volume, w http.ResponseWriter, r *
 
 // serveVolumeFile sends as many bytes as the file had when it was opened, or aborts the response.
 func (n *Node) serveVolumeFile(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
-	started := false
-	err := n.volumes.ReadFile(r.Context(), v, r.URL.Query().Get("path"), func(ctx context.Context, file *os.File, size int64) error {
-		defer context.AfterFunc(ctx, func() { file.Close() })() // a stalled receiver must not keep the volume mounted
-		started = true
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // not every writer has a deadline
-		w.Header().Set("Content-Type", "application/octet-stream")
-		w.Header().Set("Content-Disposition", "attachment")
-		w.Header().Set("X-Content-Type-Options", "nosniff")
-		_, err := io.CopyN(w, file, size)
+	file, err := n.volumes.OpenFile(r.Context(), v, r.URL.Query().Get("path"))
+	if err != nil {
 		return err
-	})
-	if err != nil && started {
+	}
+	defer file.Close()
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // not every writer has a deadline
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Disposition", "attachment")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	if _, err := io.Copy(w, file); err != nil {
 		panic(http.ErrAbortHandler) // a partial file must not look complete
 	}
-	return err
+	return nil
 }
