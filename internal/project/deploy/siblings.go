@@ -20,7 +20,7 @@ import (
 // sibling is another deployment of the project's files.
 type sibling struct {
 	name   string
-	jobs   []*cluster.Job
+	jobs   []*cluster.Job  // none after `down`
 	record *project.Record // nil if the token may not read it
 }
 
@@ -74,7 +74,20 @@ func (p *planner) findSiblings(ctx context.Context) error {
 			p.siblings = append(p.siblings, s)
 		}
 	}
-	return nil
+	return p.findRemovedOriginal(ctx)
+}
+
+// findRemovedOriginal adds the project with the files' default name if it has no jobs, because its data stays.
+func (p *planner) findRemovedOriginal(ctx context.Context) error {
+	name := p.bundle.DefaultName
+	if name == "" || name == p.config.Name || slices.Contains(p.otherProjects(), name) {
+		return nil
+	}
+	record, err := p.readOtherRecord(ctx, name)
+	if record != nil {
+		p.siblings = append(p.siblings, sibling{name: name, record: record})
+	}
+	return err
 }
 
 // readProjectJobs returns those of a project's services that the token may read.
@@ -260,6 +273,9 @@ func (p *planner) sharedVolumes(s sibling) (shared []string) {
 	}
 	for _, job := range s.jobs {
 		theirs = slices.Concat(theirs, volumeNames(job), engineVolumesOf(job))
+	}
+	if s.record != nil {
+		theirs = append(theirs, s.record.Volumes...)
 	}
 	for _, name := range wanted {
 		switch v := p.bundle.Volumes[name]; {

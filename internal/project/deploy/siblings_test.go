@@ -3,6 +3,7 @@ package deploy
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -152,6 +153,36 @@ services: {web: {image: app, networks: {lan: {ipv4_address: 192.0.2.9}}}}`,
 			if err := f.newRunAs("staging").up(); !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("error = %v, want %s", err, want)
 			}
+		})
+	}
+}
+
+func TestCopyAsksBeforeItWritesToDataOfRemovedOriginal(t *testing.T) {
+	for name, test := range map[string]struct{ volume, mount, want string }{
+		"own volume":   {"{}", "data:/data", ""},
+		"named volume": {"{name: rows}", "data:/data", `volume "rows"`},
+		"host path":    {"{}", "/srv/shop:/data", "/srv/shop"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, f *fixture) {
+				f.write("compose.yaml", fmt.Sprintf("name: shop\nvolumes: {data: %s}\nservices: {db: {image: app, volumes: [%q]}}", test.volume, test.mount))
+				f.must(f.newRunAs("shop").up())
+				f.must(f.newRunAs("shop").down(DownRequest{}))
+				plan, err := f.newRunAs("staging").plan(project.Request{})
+				f.must(err)
+				if got := fmt.Sprint(plan.Confirmations); (got == "[]") != (test.want == "") || !strings.Contains(got, test.want) {
+					t.Errorf("confirmations = %s, want %q", got, test.want)
+				}
+				f.must(f.newRunAs("staging").up())
+				r := f.newRunAs("staging")
+				if plan, err = r.plan(project.Request{}); err != nil || len(plan.Confirmations) > 0 {
+					t.Errorf("next plan = %+v, %v; want no confirmation", plan, err)
+				}
+				removal, err := r.PlanDown(r.ctx, DownRequest{Volumes: true})
+				if f.must(err); slices.Contains(removal.Volumes, "rows") {
+					t.Errorf("down -v of the copy deletes %v, which includes the original's", removal.Volumes)
+				}
+			})
 		})
 	}
 }
