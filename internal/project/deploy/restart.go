@@ -64,7 +64,7 @@ func (e *Engine) AwaitRollouts(ctx context.Context, ids []string) error {
 // newStartingJob returns a registered job with the services and the goal of its format.
 func newStartingJob(job *cluster.Job) *startingJob {
 	switch {
-	case job.IsComposeService():
+	case job.IsComposeService() && !job.IsParameterized(): // a job file can have the same form
 		return &startingJob{id: job.ID, services: taskNames(job)}
 	case job.IsBatch():
 		return &startingJob{id: job.ID, services: []string{job.ID}, pods: project.PodsCompleted}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -152,5 +153,16 @@ func TestAddingScheduleToDeployedServiceIsRefused(t *testing.T) {
 		if got := err.Error(); !strings.Contains(got, "compose.yaml:3: services.backup.x-cluster: ") || !strings.Contains(got, "`cluster down shop/backup`") {
 			t.Errorf("error = %s, want the line and the command", got)
 		}
+	})
+}
+
+func TestStartDoesNotWaitForContainersOfParameterizedJob(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployBackup(withBackup)
+		job := *f.job("shop-backup") // a job file can give its job the names of a Compose service
+		job.Periodic, job.ParameterizedJob, job.Stop = nil, &cluster.ParameterizedJobConfig{}, true
+		f.commit(func() { f.storeJobLocked(&job) })
+		r := f.loadedRun()
+		f.must(r.Start(r.ctx, []string{job.ID}, StartOptions{Timeout: time.Hour}))
 	})
 }
