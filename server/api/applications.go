@@ -18,7 +18,7 @@ var (
 	ApplicationsList = Route{Method: "GET", Path: "/v1/applications", Needs: ReadJob}
 	// ApplicationsUsage returns the [Usage] of each ?project and ?job. It queries the nodes that run them.
 	ApplicationsUsage = Route{Method: "GET", Path: "/v1/applications/usage", Needs: ReadJob, Kind: Local}
-	// NodeTasksUsage returns a [TaskUsage] with only AllocID, Task and the figures for each running task.
+	// NodeTasksUsage returns a [TaskUsage] with only AllocID, Task, CPU and Memory for each running task.
 	NodeTasksUsage = Route{Method: "GET", Path: "/v1/client/usage", Needs: ActAsServer, Kind: OnNode, Global: true}
 )
 
@@ -59,7 +59,7 @@ type Usage struct {
 	Missing []MissingMetrics `json:",omitempty"`
 }
 
-// TaskUsage is a sample of one task that is up to 30 seconds old. A figure that is unknown is
+// TaskUsage is a sample of one task that is up to 30 seconds old. A metric that is unknown is
 // cluster.NotMeasured.
 type TaskUsage struct {
 	Namespace, Project string `json:",omitempty"`

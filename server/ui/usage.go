@@ -1,6 +1,6 @@
 // This file shows the CPU and memory that applications, services and containers use.
 //
-// The figures come from the nodes, and one may be silent. So a page waits only briefly, and otherwise has
+// The metrics come from the nodes, and one may be silent. So a page waits only briefly, and otherwise has
 // placeholders, which the script fills from a page that has only the table.
 
 package ui
@@ -15,9 +15,9 @@ import (
 
 // usageReport is the usage of the rows of one table.
 type usageReport struct {
-	URL     string // of the page that waits for the figures
+	URL     string // of the page that waits for the metrics
 	Pending bool
-	Notes   []string // why figures are missing
+	Notes   []string // why metrics are missing
 	failed  bool
 	tasks   []api.TaskUsage
 }
@@ -80,20 +80,20 @@ func (r usageReport) cells(id string, belongs func(*api.TaskUsage) bool) usageCe
 	return c
 }
 
-// formatSum formats the sum of figures, of which the negative ones are unknown. It returns "" for none.
-func formatSum(figures []float64, format func(float64) string) string {
+// formatSum formats the sum of values, of which the negative ones are unknown. It returns "" for none.
+func formatSum(values []float64, format func(float64) string) string {
 	sum, known := 0.0, 0
-	for _, figure := range figures {
-		if figure >= 0 {
-			sum, known = sum+figure, known+1
+	for _, value := range values {
+		if value >= 0 {
+			sum, known = sum+value, known+1
 		}
 	}
 	switch {
-	case len(figures) == 0:
+	case len(values) == 0:
 		return ""
 	case known == 0:
 		return "unknown"
-	case known < len(figures):
+	case known < len(values):
 		return "at least " + format(sum)
 	}
 	return format(sum)

@@ -78,7 +78,7 @@ func (h *apiHandler) readUsage(r *request) (any, error) {
 	return usage, nil
 }
 
-// selectedTasks returns the running tasks that the request selects and may read, by node and without figures.
+// selectedTasks returns the running tasks that the request selects and may read, by node and without metrics.
 func selectedTasks(r *request, sn *state.Snapshot) map[cluster.ID][]api.TaskUsage {
 	byNode := map[cluster.ID][]api.TaskUsage{}
 	for job := range sn.Jobs(r.namespace, "") {
@@ -99,7 +99,7 @@ func selectedTasks(r *request, sn *state.Snapshot) map[cluster.ID][]api.TaskUsag
 	return byNode
 }
 
-// measureTasks sets the figures of a node's tasks, or returns why they are missing.
+// measureTasks sets the metrics of a node's tasks, or returns why they are missing.
 func (h *apiHandler) measureTasks(ctx context.Context, node *cluster.Node, tasks []api.TaskUsage) (reason string) {
 	if node.Status == cluster.NodeStatusDown {
 		return "it is down"
