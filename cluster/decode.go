@@ -285,6 +285,9 @@ func (d *decoder) decodeStructs(parent, dst reflect.Value, block string, value a
 		element := reflect.New(dst.Type().Elem()).Elem()
 		d.inherit(element, parent, path)
 		d.decodeStruct(element, object, path)
+		if task, isTask := element.Addr().Interface().(*Task); isTask {
+			task.RestartPolicy.spellOutZeros(parent.Addr().Interface().(*TaskGroup).RestartPolicy)
+		}
 		result = reflect.Append(result, element)
 	}
 	if result.Len() > 0 {

@@ -139,6 +139,21 @@ func TestDecodeJobNamesVolumesByKey(t *testing.T) {
 }
 
 // A check sets only the check_restart values that differ from its service's.
+func TestTaskOverridesBackoffWithZero(t *testing.T) {
+	raw := []byte(`{"TaskGroups": [{"RestartPolicy": {"Delay": 5, "MaxDelay": 60, "ResetAfter": 600},
+		"Tasks": [{"RestartPolicy": {"MaxDelay": 0}}, {"RestartPolicy": {"ResetAfter": 0}}]}]}`)
+	for range 2 { // as by the CLI, and then by a server
+		job, err := DecodeJob(raw)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if tasks := job.TaskGroups[0].Tasks; tasks[0].RestartPolicy.MaxDelay > 5 || tasks[1].RestartPolicy.ResetAfter > 120 {
+			t.Fatalf("the tasks have inherited the group's backoff: %+v and %+v", tasks[0].RestartPolicy, tasks[1].RestartPolicy)
+		}
+		raw = []byte(asJSON(job))
+	}
+}
+
 func TestChecksInheritCheckRestart(t *testing.T) {
 	job := decoded(t, `{"ID": "x", "TaskGroups": [{"Name": "g", "Services": [{"CheckRestart": {"Limit": 3, "Grace": "30s"},
 		"Checks": [{"Name": "as it is"}, {"Name": "own", "CheckRestart": {"Grace": "5s"}}]}, {"Name": "without", "Checks": [{"CheckRestart": {"Limit": 1}}]}]}]}`)

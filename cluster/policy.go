@@ -3,7 +3,10 @@
 
 package cluster
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // Values of RestartPolicy.Mode, which applies when the attempts are exhausted.
 const (
@@ -33,6 +36,17 @@ type RestartPolicy struct {
 	OnlyOnFailure bool `hcl:"only_on_failure"`
 	// RenderTemplates renders the task's templates again on each restart.
 	RenderTemplates bool `hcl:"render_templates,replace"`
+}
+
+// spellOutZeros replaces the zeros with which a task overrides its group's backoff by values of the same
+// effect. JSON omits those zeros, so the next decoder would make the task inherit the group's values.
+func (r *RestartPolicy) spellOutZeros(group RestartPolicy) {
+	if r.MaxDelay == 0 && group.MaxDelay != 0 {
+		r.MaxDelay = cmp.Or(r.Delay, group.MaxDelay)
+	}
+	if r.ResetAfter == 0 && group.ResetAfter != 0 {
+		r.ResetAfter = cmp.Or(2*r.MaxDelay, group.ResetAfter)
+	}
 }
 
 // ReschedulePolicy controls how a failed allocation is replaced.
