@@ -68,12 +68,15 @@ func (di *DiagnosisInput) startRemedy() Remedy {
 	return Remedy{di.command("start"), "starts it again, unchanged"}
 }
 
-// rescheduleRemedy is for an allocation that has failed for good.
+// rescheduleRemedy is for an allocation that has failed permanently.
 func (di *DiagnosisInput) rescheduleRemedy() Remedy {
-	if di.Job.ProjectName() != "" && di.Job.ParentID == "" {
-		return di.startRemedy()
+	switch {
+	case di.Job.ProjectName() == "" || di.Job.Dispatched:
+		return Remedy{di.command("eval -force-reschedule"), "forces a reschedule"}
+	case di.Job.ParentID != "":
+		return Remedy{di.nameCommand("job periodic force", di.Job.ParentID), "runs it again now"}
 	}
-	return Remedy{di.command("eval -force-reschedule"), "forces a reschedule"}
+	return di.startRemedy()
 }
 
 func (di *DiagnosisInput) revertRemedy(stable *Job) Remedy {

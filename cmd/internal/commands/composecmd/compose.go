@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/cmd/internal/project/projectfiles"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/internal/project/deploy"
@@ -120,14 +121,22 @@ func findProject(c *cli.Context, withRecord bool) (*composeProject, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = p.connect(withRecord); err == nil && selectsByName(c) && p.origin() != p.engine.Record().Origin() {
+	if err = p.connect(withRecord); err == nil && selectsByName(c) && p.hasFilesOfAnother() {
 		p.source, p.files = nil, nil
 	}
 	return p, err
 }
 
-// selectsByName reports whether the command has -p without -f. That selects the whole project,
-// whatever files the directory has.
+// hasFilesOfAnother reports whether the project was deployed from elsewhere, and the files have another name.
+func (p *composeProject) hasFilesOfAnother() bool {
+	if p.source == nil || p.origin() == p.engine.Record().Origin() {
+		return false
+	}
+	name, _ := (&projectfiles.Local{Format: api.FormatCompose, Dir: p.source.WorkingDir, ComposeDir: p.source.WorkingDir}).Identify(p.Ctx())
+	return name != p.name
+}
+
+// selectsByName reports whether the command has -p without -f. Then it needs no files.
 func selectsByName(c *cli.Context) bool { return c.IsSet("project-name") && !c.IsSet("file") }
 
 // connect reads the namespace's jobs and, if the command needs it, the project's record.

@@ -82,9 +82,7 @@ func (p *composeProject) downRequest() (r deploy.DownRequest, err error) {
 	if p.NArg() > 0 {
 		r.Jobs, err = p.selectJobs()
 	} else if p.source != nil {
-		if !selectsByName(p.Context) {
-			r.KeepJobs = p.unselectedJobs()
-		}
+		r.KeepJobs = p.unselectedJobs()
 		for _, v := range p.source.Volumes {
 			if v.External {
 				r.KeepVolumes = append(r.KeepVolumes, v.Name)

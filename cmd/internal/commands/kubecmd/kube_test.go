@@ -65,7 +65,7 @@ func TestKubectlHabits(t *testing.T) {
 		"create cm c -o yaml":            "together with --dry-run",
 		"delete pvc -l app=db --volumes": "`cluster kube delete -n default --volumes pvc NAME…`",
 		"get pvc --show-labels":          "Labels",
-		"describe pod web -n shop":       "`cluster job why NAME`",
+		"describe pod web -n shop":       "`cluster why PROJECT/NAME`",
 		"rollout history deploy/web":     "`cluster project history PROJECT`",
 		"rollout restart job/once":       "does not support the kind Job: use one of DaemonSet Deployment StatefulSet",
 		"scale ds/agent --replicas 2":    "does not support the kind DaemonSet",

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
 	"github.com/cluster/cluster/cmd/internal/project/target"
 	"github.com/cluster/cluster/internal/lists"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/server/api"
 )
@@ -77,8 +78,20 @@ func (s *selection) jobs(matches func(*cluster.Job) bool) (ids []string) {
 
 func anyJob(*cluster.Job) bool { return true }
 
+// checkOneFormat refuses to change manifests together with other files that have the same project name.
+// They are separate deployments.
+func (s *selection) checkOneFormat() error {
+	if s.Project == "" || len(s.jobs(func(job *cluster.Job) bool { return job.Meta[project.MetaProject] != s.EngineName })) == 0 {
+		return nil
+	}
+	return fmt.Errorf("project %q has both manifests and other files, so nothing was changed: name a service, or use `cluster compose -p %[1]s` or `cluster kube -p %[1]s`", s.Project)
+}
+
 // engine returns the engine of the selected jobs. It has their dependencies if the caller may read those.
 func (s *selection) engine() (*deploy.Engine, error) {
+	if err := s.checkOneFormat(); err != nil {
+		return nil, err
+	}
 	name := s.EngineName
 	engine := deploy.New(deploy.Config{Name: name, Namespace: s.namespace, Client: s.client, Holder: projectcli.LockHolder(s.Context), OnEvent: s.progress.PrintEvent})
 	if name != "" {

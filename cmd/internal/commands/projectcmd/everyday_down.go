@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/cmd/internal/project/projectfiles"
 	"github.com/cluster/cluster/cmd/internal/project/target"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
@@ -21,7 +22,7 @@ func everydayDown(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "down", Short: "remove an application, and keep its data", Args: "[NAME]", MaxArgs: 1,
 		Long: "Volumes, backups and logs stay, and `cluster up` finds them again. A project from Git is no longer\n" +
-			"synced. Without a name, the command asks first.\n\n" + target.NameHelp,
+			"synced, and its settings and deploy key are deleted. Without a name, the command asks first.\n\n" + target.NameHelp,
 		Example: "cluster down\ncluster down shop/worker\ncluster down -v staging",
 		Flags: []cli.Flag{&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete the volumes that the project created, with their data"},
 			target.ProjectFlag(), projectcli.YesFlag()},
@@ -47,6 +48,9 @@ func removeServices(s *selection) error {
 	if s.Bool("volumes") && !s.IsProject() {
 		return fmt.Errorf("remove %s: -v applies to a whole project: delete single volumes with `cluster volume delete`", s.Name)
 	}
+	if err := s.checkOneFormat(); err != nil {
+		return err
+	}
 	if err := s.confirmUnnamed("Remove", true); err != nil {
 		return err
 	}
@@ -64,6 +68,12 @@ func removeServices(s *selection) error {
 			return err
 		}
 	}
+	hasSettings := s.IsProject() && p.Settings != nil
+	if hasSettings && !s.Bool("volumes") { // first, so that no sync deploys it again; -v has a question that can keep it
+		if err := s.client.DeleteProject(s.Ctx(), s.Project, s.query()); err != nil {
+			return err
+		}
+	}
 	if s.EngineName == kube.EngineName(s.Project) {
 		err = s.deleteObjects()
 	} else {
@@ -74,7 +84,7 @@ func removeServices(s *selection) error {
 		return err
 	case !s.IsProject() && p.Source == api.SourceGit:
 		s.Out.Warn("the next sync deploys %s again, unless you remove it from the repository", s.Name)
-	case s.IsProject() && p.Settings != nil:
+	case hasSettings && s.Bool("volumes"):
 		if err := s.client.DeleteProject(s.Ctx(), s.Project, s.query()); err != nil {
 			return fmt.Errorf("the services are removed, but the project's settings are not, so a sync can deploy them again: %w", err)
 		}
@@ -115,6 +125,12 @@ func (s *selection) removeJobs() error {
 	request := deploy.DownRequest{Volumes: s.Bool("volumes")}
 	if !s.IsProject() {
 		request.Jobs = s.jobs(anyJob)
+	}
+	// The project may have created a volume that its files now declare as external.
+	if local, err := projectfiles.Find(nil, s.App.Getenv); err == nil && request.Volumes {
+		if request.KeepVolumes, err = local.ExternalVolumes(s.Ctx()); err != nil && s.Dir != "" {
+			return fmt.Errorf("%w\nThe files say which volumes are external, so nothing was removed", err)
+		}
 	}
 	return s.progress.Remove(engine, func() (deploy.DownRequest, error) { return request, nil })
 }

@@ -4,6 +4,7 @@ package projectcmd
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -13,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
 	"github.com/cluster/cluster/cmd/internal/project/target"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -40,8 +42,13 @@ func everydayRollback(app *cli.App) *cli.Command {
 // deploy, or nil. versions starts with the job.
 func previousVersion(versions []*cluster.Job, failed map[uint64]bool) *cluster.Job {
 	current := *versions[0]
-	current.Stop = false
+	current.Stop, current.TaskGroups = false, slices.Clone(current.TaskGroups)
 	for _, v := range versions[1:] {
+		for i := range current.TaskGroups { // the autoscaler's versions are not deployments
+			if g, earlier := &current.TaskGroups[i], v.Group(current.TaskGroups[i].Name); g.Scales() && earlier != nil {
+				g.Count = earlier.Count
+			}
+		}
 		if !v.Stop && !failed[v.Version] && cluster.Diff(&current, v, false).Type != cluster.DiffNone {
 			return v
 		}
@@ -55,6 +62,9 @@ func (s *selection) rollBackService() error {
 		return err
 	}
 	job := s.Services[0].Job
+	if job.Stop {
+		return fmt.Errorf("roll back %s: it is stopped, and a rollback would start it: run `%s` first", s.Name, s.commandFor("start", s.Name))
+	}
 	if s.NArg() > 1 {
 		return fmt.Errorf("roll back %s: only a whole project has revisions: omit the number, or use `%s VERSION`", s.Name, s.JobCommand("revert", job.Key()))
 	}
@@ -85,12 +95,8 @@ func (s *selection) rollBackService() error {
 			return err
 		}
 	}
-	response, err := s.client.RevertJob(s.Ctx(), api.JobRevertRequest{JobID: job.ID, JobVersion: previous.Version, EnforcePriorVersion: &versions[0].Version}, s.query())
-	if err != nil {
+	if err := s.revert(versions[0], previous); err != nil {
 		return err
-	}
-	for warning := range strings.Lines(response.Warnings) {
-		s.Out.Warn("%s", strings.TrimSpace(warning))
 	}
 	if s.Project != "" {
 		if p, err := s.project(); err == nil && p.Source == api.SourceCLI { // otherwise the change is drift, which the next sync reverts
@@ -101,4 +107,31 @@ func (s *selection) rollBackService() error {
 		return nil
 	}
 	return s.awaitServices([]string{job.ID})
+}
+
+// revert registers the earlier version. The engine also restores its values, and keeps it with its data.
+// For a Kubernetes workload, the servers use the engine themselves.
+func (s *selection) revert(job, earlier *cluster.Job) error {
+	if s.Project == "" || job.Meta[cluster.MetaKubeObject] != "" {
+		response, err := s.client.RevertJob(s.Ctx(), api.JobRevertRequest{JobID: job.ID, JobVersion: earlier.Version, EnforcePriorVersion: &job.Version}, s.query())
+		if err == nil && response.Warnings != "" {
+			s.warnAll(strings.Split(strings.TrimSpace(response.Warnings), "\n"))
+		}
+		return err
+	}
+	engine, err := s.engine()
+	if err != nil {
+		return err
+	}
+	request := deploy.RollbackRequest{Only: []string{job.ID}, Jobs: map[string]api.ProjectJobVersion{job.ID: {Version: earlier.Version, CreateIndex: earlier.CreateIndex}}}
+	return deploy.RetryStale(func() error {
+		plan, err := engine.PlanRollback(s.Ctx(), request)
+		if err != nil {
+			return err
+		}
+		for _, text := range plan.Warnings {
+			s.progress.WarnOnce(text)
+		}
+		return engine.RollBack(s.Ctx(), plan, deploy.ApplyOptions{Detach: true})
+	})
 }

@@ -160,6 +160,29 @@ func TestProjectOfAnotherDirectoryNeedsConfirmation(t *testing.T) {
 	}
 }
 
+func TestManifestsAndComposeFilesOfOneNameAreNotChangedTogether(t *testing.T) {
+	t.Chdir(t.TempDir())
+	s, workload := newEverydaySession(t), clitest.PlainJob("api", "api", "main")
+	workload.Meta = map[string]string{cluster.MetaComposeProject: "kube.shop", cluster.MetaKubeObject: "deployment/api"}
+	s.Fake.ServeJobs(workload, clitest.ComposeJob("shop", "web"))
+	for _, args := range []string{"down -v -y shop", "stop -p shop", "start shop", "restart shop"} {
+		if got, status := s.Run(strings.Fields(args)...); status != 1 || !strings.Contains(got, "has both manifests and other files") {
+			t.Errorf("%s: status %d, and no refusal:\n%s", args, status, got)
+		}
+	}
+}
+
+func TestPreviousVersionIgnoresAutoscaling(t *testing.T) {
+	version := func(number uint64, image string, count int) *cluster.Job {
+		return &cluster.Job{Version: number, Meta: map[string]string{"image": image},
+			TaskGroups: []cluster.TaskGroup{{Name: "web", Count: count, Scaling: &cluster.ScalingPolicy{Enabled: true, Max: new(int64(5)), Policy: map[string]any{"check": []any{map[string]any{"cpu": []any{map[string]any{
+				"source": "nomad-apm", "query": "avg_cpu", "strategy": []any{map[string]any{"target-value": []any{map[string]any{"target": 70}}}}}}}}}}}}}
+	}
+	if got := previousVersion([]*cluster.Job{version(2, "b", 3), version(1, "b", 1), version(0, "a", 1)}, nil); got == nil || got.Version != 0 {
+		t.Errorf("previous version = %+v, want 0", got)
+	}
+}
+
 func TestPreviousVersion(t *testing.T) {
 	// Each letter is a version's specification, oldest first. A capital one is stopped, and ! follows a failed one.
 	for history, want := range map[string]string{"ab": "0", "a": "none", "aAa": "none", "abBb": "0", "aB": "0", "ab!c": "0", "abc!b": "0", "a!b": "none"} {

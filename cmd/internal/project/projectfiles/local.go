@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/compose-spec/compose-go/v2/types"
+
 	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/internal/project/jobfiles"
 	"github.com/cluster/cluster/internal/project/projectdir"
@@ -157,9 +159,31 @@ func (l *Local) Identify(ctx context.Context) (name, dir string) {
 	if l.Format != api.FormatCompose {
 		return NameOfDirectory(l.Dir), l.Dir
 	}
-	o := composefile.Options{Files: l.Files, Dir: l.ComposeDir, Environ: os.Environ(), Stdin: strings.NewReader("")}
-	if model, _, err := composefile.LoadModel(ctx, o, composefile.SkippedSteps{Consistency: true, EnvFiles: true}); err == nil {
+	if model, err := l.composeModel(ctx); err == nil {
 		return model.Name, model.WorkingDir
 	}
 	return CleanName(filepath.Base(l.Dir)), l.Dir
+}
+
+// ExternalVolumes returns the volumes that Compose files declare as external.
+func (l *Local) ExternalVolumes(ctx context.Context) (names []string, _ error) {
+	if l.Format != api.FormatCompose {
+		return nil, nil
+	}
+	model, err := l.composeModel(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range model.Volumes {
+		if v.External {
+			names = append(names, v.Name)
+		}
+	}
+	return names, nil
+}
+
+func (l *Local) composeModel(ctx context.Context) (*types.Project, error) {
+	o := composefile.Options{Files: l.Files, Dir: l.ComposeDir, Environ: os.Environ(), Stdin: strings.NewReader("")}
+	model, _, err := composefile.LoadModel(ctx, o, composefile.SkippedSteps{Consistency: true, EnvFiles: true})
+	return model, err
 }

@@ -171,10 +171,8 @@ func (r *Resolver) Resolve(name string) (*Target, error) {
 		return global, err
 	case err == nil && global.Project != local.Project:
 		return nil, errAmbiguous(name, local, global)
-	case err == nil && global.IsProject():
-		return global, nil
 	}
-	return local, nil
+	return local, nil // also if the service is named like its project, which needs no name here
 }
 
 func errAmbiguous(name string, local, global *Target) error {
@@ -264,7 +262,7 @@ func (r *Resolver) inProject(project, name string) (*Target, error) {
 	if !found {
 		return nil, t.errUnknownService(r.c, name)
 	}
-	t.Services, t.Container = []Service{service}, container
+	t.Services, t.Container, t.EngineName = []Service{service}, container, service.Job.Meta[cluster.MetaComposeProject]
 	return t, nil
 }
 

@@ -67,11 +67,14 @@ func (t *Target) ErrNoContainer(c *cli.Context) error {
 	return cluster.Errorf(cluster.CodeNotFound, "there is no container %s: see `%s`", cli.TruncateInput(t.Name), t.Command(c, "ps", t.Services[0].Name))
 }
 
-// OnlyService returns the service of a command that needs a single one.
+// OnlyService returns the service of a command that needs a single one. In a project, that can also be
+// the one with the project's name.
 func (t *Target) OnlyService() (Service, error) {
 	var names []string
 	for _, s := range t.Services {
-		names = append(names, s.Name)
+		if names = append(names, s.Name); s.Name == t.Project+"/"+t.Project {
+			return s, nil
+		}
 	}
 	switch len(names) {
 	case 0:

@@ -44,6 +44,7 @@ func TestResolve(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{"shop/compose.yaml": "services: {web: {image: a}}", "new/compose.yaml": "services: {web: {image: a}}",
+		"gitea/compose.yaml":  "services: {gitea: {image: a}}",
 		"copied/compose.yaml": "services: {web: {image: a}}", "wiki/k8s/web.yaml": "apiVersion: v1\nkind: Pod\n", "other/shop/README": ""} {
 		if err := os.MkdirAll(filepath.Dir(filepath.Join(root, name)), 0o755); err != nil {
 			t.Fatal(err)
@@ -58,7 +59,7 @@ func TestResolve(t *testing.T) {
 	wiki := inProject(clitest.PlainJob("pages", "pages", "app"), cluster.MetaComposeProject, "kube.wiki", cluster.MetaKubeObject, "deployment/pages")
 	wiki.Namespace = "team"
 	s := clitest.NewSession(t, resolveCommand)
-	s.Fake.ServeJobs(clitest.ComposeJob("shop", "web", "vpn"), clitest.ComposeJob("shop", "web-2"), clitest.ComposeJob("shop", "db"), clitest.ComposeJob("shop", "dump"), launch,
+	s.Fake.ServeJobs(clitest.ComposeJob("shop", "web", "vpn"), clitest.ComposeJob("shop", "web-2"), clitest.ComposeJob("shop", "db"), clitest.ComposeJob("shop", "dump"), launch, clitest.ComposeJob("gitea", "gitea"), clitest.ComposeJob("gitea", "db"),
 		clitest.ComposeJob("db", "main"), clitest.ComposeJob("staging", "web"), clitest.PlainJob("example", "cache", "redis"), groups, wiki)
 	s.Fake.Handlers[api.ProjectsList] = func(string, url.Values, []byte) (any, error) {
 		return []api.ProjectSummary{{Name: "shop", Namespace: "default", Source: api.SourceCLI, Location: root + "/shop"},
@@ -92,6 +93,8 @@ func TestResolve(t *testing.T) {
 		{"shop", "web", "default shop/web [shop-web:web]"},
 		{"shop", "staging", "default staging [staging-web]"},
 		{"shop", "-p db", "default db [db-main]"},
+		{"gitea", "gitea", "default gitea/gitea [gitea-gitea]"},
+		{".", "gitea", "default gitea [gitea-db gitea-gitea]"},
 		{"wiki", "", "team wiki [pages]"},
 		{"wiki/k8s", "pages", "team wiki/pages [pages]"},
 
