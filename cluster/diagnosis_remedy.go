@@ -54,6 +54,9 @@ func (di *DiagnosisInput) addRemedies(a *Allocation, c *Cause) {
 		add(di.nameCommand("top", a.Job.DisplayName()), "shows its resource usage")
 	case CauseCrashLoop, CauseTaskFailed:
 		c.Remedies = append(c.Remedies, di.logsRemedy(a, c.Task))
+		if spec != nil && spec.RestartPolicy.Attempts == 0 && di.Job.IsComposeService() && !di.Job.IsBatch() {
+			add("", "to restart it after an exit or a reboot, set restart: unless-stopped in the Compose file"+thenUp)
+		}
 	case CauseCheckFailing, CauseUnhealthy:
 		if di.Job.ProjectName() == "" {
 			add("cluster alloc checks "+a.ID.Short(), "shows the result of each health check")

@@ -78,7 +78,7 @@ func runTutorial(t *testing.T, page, postgresBin string) {
 		if strings.Contains(step.Text, "drbd-utils") {
 			return
 		}
-		if !pushed && (strings.Contains(step.Text, "cluster job run") || strings.Contains(step.Text, "cluster compose up")) {
+		if !pushed && (strings.Contains(step.Text, "cluster job run") || strings.Contains(step.Text, "cluster up")) {
 			hosts.pushImages(t, postgresBin)
 			pushed = true
 		}

@@ -138,7 +138,7 @@ func StopOrder(ids []string, dependsOn map[string][]string) (waves [][]string) {
 	for rest := slices.Clone(ids); len(rest) > 0; {
 		needed := map[string]bool{}
 		for _, id := range rest {
-			for _, dependency := range dependsOn[id] {
+			for _, dependency := range WithDependencies([]string{id}, dependsOn)[1:] { // also through a job that is not among ids
 				needed[dependency] = true
 			}
 		}

@@ -26,7 +26,8 @@ type Container struct {
 	Restarts      int
 	Node          string
 	AllocID       cluster.ID
-	NextRun       time.Time `json:",omitzero"` // see Engine.Schedules
+	NextRun       time.Time `json:",omitzero"`  // see Engine.Schedules
+	Stopping      bool      `json:",omitempty"` // it still runs, but is being stopped or replaced
 
 	hookFailure string // see postStartFailure
 	backedOff   bool   // see handleBackoff
@@ -58,6 +59,7 @@ func NewContainer(project string, a api.AllocListStub, service string, checks ma
 	if c.ContainerName = a.Container(service); a.ContainerName == "" && project != "" { // the server is too old to name it
 		c.ContainerName = fmt.Sprintf("%s/%s-%d", project, service, rollout.Number(a))
 	}
+	c.Stopping = rollout.IsStopping(a)
 	exited := false
 	c.hookFailure = postStartFailure(t)
 	for _, e := range t.Events {
@@ -117,6 +119,8 @@ func (c Container) Status() string {
 		return c.scheduleStatus()
 	case c.State == Exited || c.State == Restarting:
 		return fmt.Sprintf("%s (%d)", c.State, c.ExitCode)
+	case c.Stopping:
+		return c.State + " (stopping)"
 	case c.Health == Starting:
 		return "running (health: starting)"
 	case c.Health != "":

@@ -151,6 +151,10 @@ func (p *planner) checkOwnership(context.Context) error {
 			purge = command(cluster.JobKey{Namespace: p.config.Namespace, ID: j.ID})
 		}
 		rename := cmp.Or(p.config.Terms.NameRemedy, "use another project name ("+p.config.Terms.Name+")")
+		if owner := (&cluster.Job{Meta: old.Meta}).ProjectName(); owner != "" {
+			problems = append(problems, j.Fatal("job %q belongs to project %q: %s, or use another namespace", j.ID, owner, rename))
+			continue
+		}
 		problems = append(problems, j.Fatal("job %q exists and does not belong to this project: %s, or remove that job with `%s`", j.ID, rename, purge))
 	}
 	return p.report(problems...)

@@ -146,6 +146,9 @@ func (e *Engine) observePods(ctx context.Context, j *startingJob, s *rollout.Sta
 		if pod.Status == PodFailed && a.FollowupEvalID.IsZero() && !s.HasEval(cluster.EvalPending) && !othersContinue {
 			progress.Failure = "a pod has failed: " + cmp.Or(a.ClientDescription, "see its logs")
 		}
+		if pod.Status == PodUnknown && j.failsIfLost {
+			progress.Failure = fmt.Sprintf("node %s, which has %s, is unreachable", a.NodeName, a.Container(""))
+		}
 		seen := pod.Restarts - j.restarts[service][a.ID]
 		looping := seen >= podCrashLoopRestarts
 		for i := range g.Tasks {

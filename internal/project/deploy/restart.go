@@ -80,21 +80,36 @@ func (e *Engine) restartableJobs(ctx context.Context, ids []string, condition Co
 			if err != nil {
 				return nil, err
 			}
-			j.dependsOn = e.dependenciesOf(j, condition)
+			j.dependsOn, j.failsIfLost = e.dependenciesOf(j, ids, condition), true
 			jobs = append(jobs, j)
 		}
 	}
 	return jobs, nil
 }
 
-func (e *Engine) dependenciesOf(j *startingJob, condition ConditionFunc) (all []project.Dependency) {
-	if recorded := e.record.Dependencies[j.id]; condition == nil && recorded != nil {
+// dependenciesOf returns what a job waits for. In place of a dependency that is not among ids, such as a
+// migration that has completed, it waits for what that depends on.
+func (e *Engine) dependenciesOf(j *startingJob, ids []string, condition ConditionFunc) []project.Dependency {
+	all, through := e.directDependencies(j.id, j.services[0], condition), []string{j.id}
+	for i := 0; i < len(through); i++ {
+		for _, id := range e.record.DependsOn[through[i]] {
+			if !slices.Contains(ids, id) && !slices.Contains(through, id) {
+				through = append(through, id)
+				all = slices.Concat(all, e.directDependencies(id, e.serviceName(id), condition))
+			}
+		}
+	}
+	return all
+}
+
+func (e *Engine) directDependencies(id, service string, condition ConditionFunc) (all []project.Dependency) {
+	if recorded := e.record.Dependencies[id]; condition == nil && recorded != nil {
 		return recorded
 	}
-	for _, other := range e.record.DependsOn[j.id] {
+	for _, other := range e.record.DependsOn[id] {
 		d := project.Dependency{Service: e.serviceName(other)}
 		if condition != nil {
-			d.Condition = condition(j.services[0], d.Service)
+			d.Condition = condition(service, d.Service)
 		}
 		all = append(all, d)
 	}

@@ -48,13 +48,14 @@ func (e *StartError) Error() string {
 
 // startingJob is a job that is awaited.
 type startingJob struct {
-	id        string
-	services  []string
-	dependsOn []project.Dependency
-	submit    func(context.Context) error // nil if the job is not changed
-	healthy   func(context.Context) error // called once the job is healthy; may be nil
-	rollout   bool                        // see project.JobStep.AwaitRollout
-	pods      project.PodGoal
+	id          string
+	services    []string
+	dependsOn   []project.Dependency
+	submit      func(context.Context) error // nil if the job is not changed
+	healthy     func(context.Context) error // called once the job is healthy; may be nil
+	rollout     bool                        // see project.JobStep.AwaitRollout
+	pods        project.PodGoal
+	failsIfLost bool // a pod on an unreachable node is a failure, because the caller has no deadline
 	// placeholder means that the caller submits the job itself, once its dependencies are ready.
 	placeholder bool
 

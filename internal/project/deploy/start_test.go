@@ -92,6 +92,28 @@ func TestStartAndRestartFollowDependencies(t *testing.T) {
 	})
 }
 
+func TestOrderHoldsAcrossACompletedMigration(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", `
+services:
+  db: {image: app, healthcheck: {test: "true"}}
+  migrate: {image: app, depends_on: {db: {condition: service_healthy}}}
+  web: {image: app, depends_on: {migrate: {condition: service_completed_successfully}}}
+`)
+		f.must(f.newRun().up())
+		r, ids := f.newRun(), []string{"shop-db", "shop-web"}
+		f.must(r.Load(r.ctx))
+		f.must(r.Stop(r.ctx, ids))
+		f.must(r.Start(r.ctx, ids, StartOptions{}))
+		at := func(service string, status ServiceStatus) int {
+			return slices.Index(r.events, Event(ServiceChanged{service, status}))
+		}
+		if at("web", ServiceStopped) > at("db", ServiceStopped) || at("web", ServiceStarting) < at("db", ServiceHealthy) {
+			t.Errorf("events = %v, want web to stop before db, and to start once db is healthy", r.events)
+		}
+	})
+}
+
 func TestRestartLeavesOutContainersThatAnUpdateStops(t *testing.T) {
 	for _, meanwhile := range []bool{false, true} {
 		simulate(t, func(t *testing.T, f *fixture) {

@@ -181,6 +181,7 @@ func (p *composeProject) printSummary(plan *project.Plan) error {
 	if plan.HasChanges() {
 		p.Out.Line("")
 	}
+	containers = slices.DeleteFunc(containers, func(c deploy.ContainerStatus) bool { return c.Stopping })
 	p.printContainers(append(containers, p.engine.Schedules(services, containers, p.App.Now())...))
 	var urls []cli.Pair
 	described, _, err := p.client.Project(p.Ctx(), p.name, p.query())

@@ -58,12 +58,10 @@ func everydayStop(app *cli.App, spec cli.Spec) *cli.Command {
 	spec.RunWithClient = func(c *cli.Context, client *api.Client) error {
 		jobFlag := slices.IndexFunc(jobStopFlags, c.IsSet)
 		jobs, jobErr := matchingJobs(c, client)
-		if jobs != nil && (jobFlag >= 0 || slices.Equal(jobs, c.Args().Slice())) {
-			return stopJobs(c, client)
-		}
 		all, err := resolveNames(c, client)
 		switch {
-		case jobs != nil && (err != nil || !selectOnly(all, jobs)), err != nil && c.Bool("purge-logs") && c.NArg() > 0:
+		case jobs != nil && (err != nil || jobFlag >= 0 || !meansServices(c, all, jobs)), err != nil && c.Bool("purge-logs") && c.NArg() > 0:
+			warnOfOtherServices(c, client, jobs)
 			return stopJobs(c, client)
 		case err != nil && jobErr != nil && cluster.CodeOf(jobErr) != cluster.CodeNotFound: // such as an ambiguous prefix
 			return jobErr
@@ -95,10 +93,26 @@ func matchingJobs(c *cli.Context, client *api.Client) (ids []string, _ error) {
 	return ids, nil
 }
 
-// selectOnly reports whether each name selects just the job of which it is a prefix, as that of a
-// project with one service does. Then it needs no confirmation.
-func selectOnly(all []*selection, jobs []string) bool {
-	return slices.EqualFunc(all, jobs, func(s *selection, id string) bool { return slices.Equal(s.jobs(anyJob), []string{id}) })
+// meansServices reports whether names that also match jobs are taken as projects and services. That
+// never changes what the command does unasked: a name selects just its job, or it is a prefix of
+// another that would need a confirmation.
+func meansServices(c *cli.Context, all []*selection, jobs []string) bool {
+	return slices.EqualFunc(all, jobs, func(s *selection, id string) bool {
+		isID := slices.Contains(c.Args().Slice(), id)
+		if !slices.Equal(s.jobs(anyJob), []string{id}) {
+			return !isID && !c.Bool("yes")
+		}
+		return !isID && s.otherOrigin() == "" || s.Dir != "" && s.otherOrigin() == "" && !s.Services[0].Job.IsTemplate()
+	})
+}
+
+// warnOfOtherServices names the services of this directory's project that the arguments do not stop.
+func warnOfOtherServices(c *cli.Context, client *api.Client, jobs []string) {
+	for i, id := range jobs {
+		if t, err := target.Here(c, client, c.Args().Get(i)); err == nil && t.Services[0].Job.ID != id {
+			c.Out.Warn("%q matches the job %q, which takes precedence: for this directory's service, use %s", c.Args().Get(i), id, t.Name)
+		}
+	}
 }
 
 // checkWholeJobs refuses a part of a job, which cannot be started, stopped or removed on its own.
@@ -107,7 +121,7 @@ func (s *selection) checkWholeJobs(verb string) error {
 		return nil
 	}
 	switch service := s.Services[0]; {
-	case service.Name != service.Job.DisplayName():
+	case service.Name != service.Job.DisplayName() && s.Project != "":
 		return fmt.Errorf("%s %s: it shares the network of %s, and comes and goes with it: name that service", verb, s.Name, service.Job.DisplayName())
 	case s.Name != service.Name:
 		return fmt.Errorf("%s %s: this command applies to all containers of a service: name %s, or use `%s`", verb, s.Name, service.Name, s.commandFor("restart", s.Name))
@@ -178,7 +192,11 @@ func startServices(s *selection) error {
 	if p, err := s.project(); s.Project != "" && err == nil && p.Source == api.SourceGit {
 		start = engine.StartLocked // the leader syncs the commits that the jobs have missed as soon as the first one starts
 	}
-	return s.explain(start(s.Ctx(), ids, deploy.StartOptions{}))
+	err = start(s.Ctx(), ids, deploy.StartOptions{})
+	if err == nil && s.progress.IsSilent() {
+		s.Out.Line("%s is already running", termfmt.OneLine(s.Name))
+	}
+	return s.explain(err)
 }
 
 func everydayRestart(app *cli.App) *cli.Command {

@@ -23,6 +23,9 @@ func everydayLogs(app *cli.App, spec cli.Spec) *cli.Command {
 		"An ID as for `cluster alloc logs` takes precedence; -c and -job apply only to that."
 	spec.Example = "cluster logs -f\ncluster logs -tail 100 shop/web-2\ncluster logs -since 24h -grep '(?i)error' shop\ncluster logs -p staging web db"
 	cli.FindFlag(spec.Flags, "f").(*cli.BoolFlag).Aliases = []string{"follow"}
+	if timestamps, ok := cli.FindFlag(spec.Flags, "timestamps").(*cli.BoolFlag); ok {
+		timestamps.Aliases = []string{"t"}
+	}
 	spec.Flags = append(spec.Flags, target.ProjectFlag())
 	spec.RunWithClient = func(c *cli.Context, client *api.Client) error {
 		var t *target.Target
@@ -97,6 +100,15 @@ func printNamedLogs(c *cli.Context, client *api.Client, t *target.Target, unreso
 	if len(selected) == 1 && selected[0].IsProject() && task == "" {
 		if r.project = t.EngineName; len(r.services) == 0 {
 			return s.printLogsOf(nil, r)
+		}
+	}
+	for _, one := range selected {
+		if one.Container == "" || r.times.Searches() || one.Services[0].Job.IsTemplate() {
+			continue
+		}
+		allocs, _, err := client.JobAllocations(c.Ctx(), one.Services[0].Job.ID, false, one.Query())
+		if err == nil && !slices.ContainsFunc(allocs, one.Selects) {
+			return fmt.Errorf("%w; %s", one.ErrNoContainer(c), searchHint)
 		}
 	}
 	if slices.ContainsFunc(selected, func(one *target.Target) bool { return one.Container != "" }) {

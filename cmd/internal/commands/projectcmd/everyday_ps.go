@@ -59,6 +59,7 @@ type containerRow struct {
 	// State is that of a deploy.Container; without one it is pending, stopped, scheduled, parameterized or completed.
 	State, Health      string
 	ExitCode, Restarts int
+	Stopping           bool              `json:",omitempty"`
 	NextRun            time.Time         `json:",omitzero"`  // of a scheduled service
 	ServiceHealth      api.ProjectHealth `json:",omitempty"` // unknown outside a project
 	URLs               []string          // of the service
@@ -91,7 +92,7 @@ func printSummary(c *cli.Context, client *api.Client, namespace, name string) er
 		return err
 	}
 	all, err := readContainers(c, client, t)
-	if len(all) > 0 {
+	if all = slices.DeleteFunc(all, func(r containerRow) bool { return r.Stopping }); len(all) > 0 {
 		c.Out.Line("")
 		printContainerTable(c, all)
 	}
@@ -155,7 +156,7 @@ func (s *selection) containers() (rows []containerRow, _ error) {
 			row := base
 			row.ContainerName, row.AllocID, row.Image, row.Node, row.status = c.ContainerName, c.AllocID, c.Image, c.Node, c.Status()
 			row.State, row.Health, row.ExitCode, row.Restarts, row.NextRun = c.State, c.Health, c.ExitCode, c.Restarts, c.NextRun
-			if s.Project == "" && len(project.Tasks(service.Job)) > len(service.Job.TaskGroups) && !c.AllocID.IsZero() {
+			if row.Stopping = c.Stopping; s.Project == "" && len(project.Tasks(service.Job)) > len(service.Job.TaskGroups) && !c.AllocID.IsZero() {
 				row.ContainerName += "/" + c.Service
 			}
 			if s.SelectsContainer(row.ContainerName) {

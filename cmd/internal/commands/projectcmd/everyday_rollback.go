@@ -22,7 +22,8 @@ func everydayRollback(app *cli.App) *cli.Command {
 	return newEverydayCommand(app, cli.Spec{
 		Name: "rollback", Short: "return to the previous deployment", Args: "[NAME [REVISION]]", MaxArgs: 2,
 		Long: "It needs no files, also reverts the values from .env and secrets, and does not restore data. A project\n" +
-			"can return to any REVISION that `cluster project history` lists.\n\n" + target.NameHelp + "\n\n" + exitHelp,
+			"can return to any REVISION that `cluster project history` lists. For a single service, a second\n" +
+			"rollback undoes the first.\n\n" + target.NameHelp + "\n\n" + exitHelp,
 		Example: "cluster rollback\ncluster rollback shop/web\ncluster rollback -dry-run shop 3",
 		Flags:   rollbackFlags(),
 	}, func(s *selection) error {

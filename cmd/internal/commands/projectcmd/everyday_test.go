@@ -139,6 +139,31 @@ func TestWhatReleasesResolveTakesPrecedence(t *testing.T) {
 	}
 }
 
+func TestStopBesideAProject(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "blog")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "compose.yaml"), []byte("services: {web: {image: a}}"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(dir)
+	s := newEverydaySession(t)
+	s.Fake.ServeJobs(clitest.ComposeJob("blog", "web"), clitest.ComposeJob("blog", "api"), clitest.ComposeJob("webmail", "ui"), clitest.PlainJob("api", "api", "main"))
+	s.Fake.Handlers[api.JobDeregister] = func(id string, _ url.Values, _ []byte) (any, error) {
+		return nil, cluster.Errorf(cluster.CodeRejected, "deregistered %s", id)
+	}
+	for args, want := range map[string]string{
+		"stop web":    "deregistered blog-web",
+		"stop -y web": "use blog/web\nran stop -yes=true web",
+		"stop api":    "use blog/api\nran stop api",
+	} {
+		if got, _ := s.Run(strings.Fields(args)...); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q in it", args, got, want)
+		}
+	}
+}
+
 func TestProjectOfAnotherDirectoryNeedsConfirmation(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shop")
 	if err := os.Mkdir(dir, 0o755); err != nil {

@@ -53,14 +53,14 @@ func passedFlags(taken []cli.Flag, commands ...*cli.Command) (flags []cli.Flag) 
 
 func everydayUp(app *cli.App, others Others) *cli.Command {
 	passed := passedFlags(commonUpFlags(), others.ComposeUp, others.KubeApply)
-	return app.NewCommand(cli.Spec{
+	command := app.NewCommand(cli.Spec{
 		Name: "up", Short: "deploy Compose files, manifests or job files", Args: "[GIT-URL|PATH…]", MaxArgs: -1,
 		Long: "PATH is a file or a directory, by default this one. A Git URL, optionally with #REF or #REF:DIR, is\n" +
 			"deployed now and after each push. The command shows the plan, changes only what differs, waits\n" +
 			"until the services are healthy, and prints their URLs.\n\n" +
-			"In a Compose file, a service can have a host name or a schedule, and a volume a backup:\n\n" +
+			"In a Compose file, a service can have a host name for the ingress, or a schedule:\n\n" +
 			"  x-cluster: { host: shop.example.org, port: 80 }\n" +
-			"  x-cluster: { schedule: \"0 3 * * *\" }\n\n" +
+			"  x-cluster: { schedule: \"0 3 * * *\", time_zone: Europe/Berlin }\n\n" +
 			"The flags of `cluster compose up` and `cluster kube apply` apply to files of those formats.\n\n" + exitHelp,
 		Example: "cluster up\ncluster up --dry-run k8s/\ncluster up -p staging\ncluster up compose.yaml prod.yaml --build\n" +
 			"cluster up https://git.example.org/acme/shop.git#main:deploy",
@@ -72,6 +72,8 @@ func everydayUp(app *cli.App, others Others) *cli.Command {
 			return (&up{Context: c, others: others, passed: passed}).run()
 		},
 	})
+	cli.FindFlag(command.Flags, "namespace").(*cli.StringFlag).Aliases = []string{"n"} // the messages about manifests use it
+	return command
 }
 
 // up is one run of `cluster up`.

@@ -95,7 +95,7 @@ func (s *session) streamLogs(r logRequest) error {
 	}
 	streamer := func(job, task string, color int) *tasklog.JobStreamer {
 		return &tasklog.JobStreamer{Client: s.client, Key: cluster.JobKey{Namespace: s.namespace, ID: job}, Task: task, Tail: r.tail, Selects: r.selects,
-			LabelWidth: width, FirstColor: color, Out: s.Out, Notes: s.App.Stderr, Streams: r.streams}
+			SkipsUnreachable: true, LabelWidth: width, FirstColor: color, Out: s.Out, Notes: s.App.Stderr, Streams: r.streams}
 	}
 	var jobs tasklog.JobSet
 	for i, v := range r.services {

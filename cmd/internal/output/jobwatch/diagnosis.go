@@ -53,6 +53,9 @@ func Diagnose(c *cli.Context, ctx context.Context, client *api.Client, key clust
 		}
 		if cause.Code == cluster.CauseCheckFailing {
 			cause.Checks = describeFailingChecks(c, ctx, client, key, cause.AllocID)
+			for k := 0; k < len(cause.Checks) && d.Name != ""; k++ { // a project's files can define it too
+				cause.Checks[k] = strings.Replace(cause.Checks[k], "the image HEALTHCHECK of task", "the health check of", 1)
+			}
 			if slices.ContainsFunc(cause.Checks, func(text string) bool { return strings.Contains(text, "connection refused") }) {
 				listens := cluster.Remedy{Text: "nothing is listening on that port: make the task listen on the port in its NOMAD_PORT_<label> environment variable and, in a container, not only on 127.0.0.1"}
 				if d.Name != "" {

@@ -49,6 +49,8 @@ type JobStreamer struct {
 	Selects     func(api.AllocListStub) bool   // nil selects all allocations
 	// LabelWidth and FirstColor align the names and tell them apart, if several jobs are printed.
 	LabelWidth, FirstColor int
+	// SkipsUnreachable makes PrintTimedJobs warn of an allocation on an unreachable node, and not fail.
+	SkipsUnreachable bool
 
 	merger   *logmerge.Merger    // set when following; if nil, logs are printed one after another
 	times    *Range              // nil without -since, -until, -grep and -timestamps
@@ -107,6 +109,9 @@ func (s *JobStreamer) Print(ctx context.Context) error {
 }
 
 func (s *JobStreamer) errNoLogs() error {
+	if s.LabelWidth > 0 { // the user has named a project or a service
+		return cluster.Errorf(cluster.CodeNotFound, "read logs: no container has logs yet: see `cluster why`")
+	}
 	return cluster.Errorf(cluster.CodeNotFound, "read logs of job %q: no allocation%s has logs yet: see `cluster job status %s`", s.Key.ID, s.describeFilter(), s.Key.ID)
 }
 

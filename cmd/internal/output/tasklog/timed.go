@@ -351,6 +351,10 @@ func (s *JobStreamer) unsearchedLogs(c *cli.Context, list []api.AllocListStub) (
 		c.Out.Warn("job %q has %d more stopped allocations in this time range, whose logs are left out: narrow it with -since and -until", s.Key.ID, omitted)
 	}
 	for i, stub := range found {
+		if stub.ClientStatus == cluster.ClientUnknown && s.SkipsUnreachable {
+			c.Out.Warn("node %s is unreachable, so the logs of %s are left out", stub.NodeName, stub.Container(s.Task))
+			continue
+		}
 		more, err := s.timedLogs(c.Ctx(), stub, i)
 		if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 			return nil, err

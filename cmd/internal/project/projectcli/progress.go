@@ -24,6 +24,7 @@ type Progress struct {
 	OnPlanned func(*project.Plan) // prints the plan that the engine applies
 	Confirmed []project.Confirmation
 	warned    map[string]bool
+	changed   bool // a service has
 }
 
 // NewProgress returns the Progress of a command.
@@ -51,6 +52,9 @@ func (p *Progress) AskAll(needed []project.Confirmation) error {
 	return nil
 }
 
+// IsSilent reports whether no change of a service has been printed.
+func (p *Progress) IsSilent() bool { return !p.changed }
+
 // PrintEvent is a deploy.Config.OnEvent.
 func (p *Progress) PrintEvent(event deploy.Event) {
 	out := p.c.Out
@@ -62,6 +66,7 @@ func (p *Progress) PrintEvent(event deploy.Event) {
 	case deploy.Planned:
 		p.OnPlanned(e.Plan)
 	case deploy.ServiceChanged:
+		p.changed = true
 		out.Line("%s: %s %s", out.Clock(), e.Service, e.Status)
 	case deploy.StepDone:
 		switch e.Step {

@@ -10,12 +10,22 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/project/projectfiles"
 	"github.com/cluster/cluster/server/api"
 )
 
 // ErrNoProjectHere means that no name was given, and the working directory has no project.
 var ErrNoProjectHere = errors.New("this directory has no project: give a name, which `cluster ps -all` lists")
+
+// Here resolves a service or a container of the working directory's project.
+func Here(c *cli.Context, client *api.Client, name string) (*Target, error) {
+	r, err := NewResolver(c, client)
+	if err != nil {
+		return nil, err
+	}
+	return r.here(name)
+}
 
 // here resolves a name in the working directory's project.
 func (r *Resolver) here(name string) (*Target, error) {

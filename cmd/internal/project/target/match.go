@@ -48,6 +48,15 @@ func match(services []Service, name string) (best Service, container string, fou
 	return best, container, found
 }
 
+// allocationSuffix matches what follows a job's ID in the name of an allocation, or of one of its tasks.
+var allocationSuffix = lazy.Regexp(`^\.[^/\[]+\[\d+\](/[^\[]+)?$`)
+
+// isAllocationName reports whether a name is that of a container of a job outside a project.
+func isAllocationName(job *cluster.Job, name string) bool {
+	suffix, found := strings.CutPrefix(name, job.ID)
+	return found && job.ProjectName() == "" && allocationSuffix().MatchString(suffix)
+}
+
 func hasTask(job *cluster.Job, name string) bool {
 	for _, task := range project.Tasks(job) {
 		if task.Name == name {

@@ -188,6 +188,14 @@ func errAmbiguous(name string, local, global *Target) error {
 // job resolves a job's ID.
 func (r *Resolver) job(id string) (*Target, error) {
 	i := slices.IndexFunc(r.jobs, func(job *cluster.Job) bool { return job.ID == id })
+	if owner := slices.IndexFunc(r.jobs, func(job *cluster.Job) bool { return isAllocationName(job, id) }); i < 0 && owner >= 0 {
+		t, err := r.job(r.jobs[owner].ID)
+		if err == nil {
+			index, task, _ := strings.Cut(id[strings.LastIndexByte(id, '['):], "/")
+			t.Name, t.Container, t.Services[0].Task = id, id[:strings.LastIndexByte(id, '[')]+index, task
+		}
+		return t, err
+	}
 	if i < 0 {
 		project, service, _ := strings.Cut(id, "/")
 		return nil, r.errUnknownProject(project, service)

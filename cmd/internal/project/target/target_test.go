@@ -86,6 +86,7 @@ func TestResolve(t *testing.T) {
 		{".", "shop-db", "default shop/db [shop-db]"},
 		{".", "example", "default example [example]"},
 		{".", "shop-dump/periodic-1", "default shop-dump/periodic-1 [shop-dump/periodic-1]"},
+		{".", "example.cache[1]/redis", "default example.cache[1]/redis [example:redis] example.cache[1]"},
 		{".", "pending", "default pending []"},
 		{".", "-p staging web", "default staging/web [staging-web]"},
 		{".", "-p staging staging/web", "default staging/web [staging-web]"},
