@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/cluster/cluster/e2e/fleet"
@@ -150,7 +151,7 @@ const twoWebReplicas = `PROJECT/web-1 .* running.*\nPROJECT/web-2 .* running.*\n
 var everydaySteps = []everydayStep{
 	{version: "one", command: "ps", status: 1, output: []string{"is not deployed.*`cluster up`"}},
 	{command: "up --dry-run", output: []string{`web.* create`}},
-	{command: "up", output: []string{twoWebReplicas, `\nURLs\n +PROJECT/web +https://PROJECT\.example\.org\S*\n(.*\n)?\z`}},
+	{command: "up", output: []string{twoWebReplicas, `\nURLs\n +PROJECT/web +https://PROJECT\.example\.org\S*\n(  PROJECT/web +http://\S+\n)*\z`}},
 	{command: "ps", output: []string{twoWebReplicas, `https://PROJECT\.example\.org`}},
 	{elsewhere: true, command: "ps PROJECT/worker -json", output: []string{`"ContainerName": "PROJECT/worker-1"`, `!web-1`}},
 	{elsewhere: true, command: "ps", output: []string{twoWebReplicas}},
@@ -199,9 +200,12 @@ var nomadTerms = regexp.MustCompile(`(?i)allocation|evaluation|\bHCL\b`)
 
 func TestEverydayCommands(t *testing.T) {
 	c := startGitCluster(t, map[string]fleet.Role{"a": fleet.Client, "c": fleet.Both})
+	// With t.Parallel, the subtests would queue behind all other tests while the cluster waits.
+	var subtests sync.WaitGroup
+	defer subtests.Wait()
+	run := func(name string, test func(*testing.T)) { subtests.Go(func() { t.Run(name, test) }) }
 	for name, files := range everydayFormats {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		run(name, func(t *testing.T) {
 			c.cli(t, "namespace", "apply", name) // manifests and job files have the same job IDs
 			dir, elsewhere := filepath.Join(t.TempDir(), name), t.TempDir()
 			for _, step := range everydaySteps {
@@ -224,8 +228,7 @@ func TestEverydayCommands(t *testing.T) {
 			}
 		})
 	}
-	t.Run("git", func(t *testing.T) {
-		t.Parallel()
+	run("git", func(t *testing.T) {
 		const name = "wiki"
 		c.cli(t, "namespace", "apply", name)
 		text := strings.NewReplacer("PROJECT", name, "VERSION", "one").Replace(everydayFormats["compose"]["compose.yaml"])
