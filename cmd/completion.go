@@ -128,7 +128,7 @@ func completions(c *cli.Context, words []string) []string {
 		}
 	case len(path) == 1 && cli.FindFlag(path[0].Flags, "project") != nil:
 		if path[0].Name != "up" && takesResourceName(path[0], arguments) { // the shell completes paths
-			list = completeNames(c, values)
+			list = completeNames(c, values, last)
 		}
 	case len(path) > 0 && takesResourceName(path[len(path)-1], arguments):
 		noun := path[0].Name
@@ -301,14 +301,14 @@ func completeResources(c *cli.Context, kind, prefix string) []string {
 
 // completeNames returns the names that the everyday commands take. flags has the values on the command
 // line, by the flags' first names.
-func completeNames(c *cli.Context, flags map[string][]string) []string {
+func completeNames(c *cli.Context, flags map[string][]string, word string) []string {
 	client, err := c.Client()
 	if err != nil {
 		return nil
 	}
 	ctx, stop := context.WithTimeout(c.Ctx(), completionTimeout)
 	defer stop()
-	return target.Completions(c.WithCtx(ctx), client, cmp.Or(flags["namespace"]...), cmp.Or(flags["project"]...))
+	return target.Completions(c.WithCtx(ctx), client, cmp.Or(flags["namespace"]...), cmp.Or(flags["project"]...), word)
 }
 
 // completeWaitTargets returns the shell completions for `cluster wait`.

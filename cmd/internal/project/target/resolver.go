@@ -310,24 +310,3 @@ func (r *Resolver) names() (names []string) {
 	slices.Sort(names)
 	return slices.Compact(names)
 }
-
-// Completions returns the services of a project. Without one, it returns all names, and the services of
-// the working directory's project. namespace can be "".
-func Completions(c *cli.Context, client *api.Client, namespace, project string) (names []string) {
-	r, err := newResolver(c, client, cmp.Or(namespace, c.Namespace(cluster.DefaultNamespace)))
-	if err != nil {
-		return nil
-	}
-	if project == "" {
-		names = r.names()
-		if t, err := r.here(""); err == nil {
-			project = t.Project
-		}
-	}
-	for _, job := range r.jobs {
-		if isService(job) && job.ProjectName() == project {
-			names = append(names, job.ServiceName())
-		}
-	}
-	return names
-}
