@@ -148,9 +148,9 @@ func (m *Manager) removeVolumeData(ctx context.Context, v *cluster.Volume) error
 		}
 		return err
 	}
-	return cluster.Errorf(cluster.CodeOf(err), "delete volume %q: its node %s must remove the data: "+
-		"retry when the node is reachable, or force the deletion, which leaves the data in place: %w",
-		v.Name, m.nodeName(v.NodeID), err)
+	return cluster.Errorf(cluster.CodeOf(err), "delete volume %q: its node %s must remove the data: %w: "+
+		"retry when the node is reachable, or run `cluster volume delete -force %s`, which leaves the data in place",
+		v.Name, m.nodeName(v.NodeID), err, v.ID.Short())
 }
 
 // removalTimeout is how long a deletion waits for the node to report that the data is gone.

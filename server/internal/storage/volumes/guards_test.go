@@ -108,6 +108,11 @@ func TestDataIsDeletedOnlyOfAnUnusedVolume(t *testing.T) {
 			c.AddLocal("data", nodeA)
 			c.delete(c.Volume("data"), true, "", "")
 		},
+		"node is off": func(c *guardedCluster) {
+			c.AddLocal("data", nodeA)
+			c.nodeErr = cluster.Errorf(cluster.CodeUnavailable, "no route to host")
+			c.delete(c.Volume("data"), false, "`cluster volume delete -force "+c.Volume("data").ID.Short()+"`", "unavailable on a")
+		},
 		"in use": func(c *guardedCluster) {
 			c.AddLocal("data", nodeA)
 			c.startTask()

@@ -244,8 +244,8 @@ func (m *Manager) removeSharedData(ctx context.Context, v *cluster.Volume) error
 			m.log.Warn("volume "+v.Name+" is marked for deletion but was not deleted; delete it again", "err", revertErr)
 		}
 	}
-	return cluster.Errorf(cluster.CodeOf(err), "delete volume %q: %w: try again, or force the deletion, which leaves the directory %s in the share",
-		v.Name, err, v.Sharing.Directory)
+	return cluster.Errorf(cluster.CodeOf(err), "delete volume %q: %w: try again, or run `cluster volume delete -force %s`, "+
+		"which leaves the directory %s in the share", v.Name, err, v.ID.Short(), v.Sharing.Directory)
 }
 
 // awaitVolume waits until the volume meets a condition or is gone, or for the timeout.
