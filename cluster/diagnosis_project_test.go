@@ -85,3 +85,23 @@ func TestDriverFailure(t *testing.T) {
 		}
 	}
 }
+
+func TestRemedyForComposeServiceWithoutRestartPolicy(t *testing.T) {
+	for _, c := range []struct {
+		jobType string
+		restart RestartPolicy
+		want    bool
+	}{
+		{JobTypeService, RestartPolicy{}, true},
+		{JobTypeService, RestartPolicy{Attempts: 3}, false},
+		{JobTypeBatch, RestartPolicy{}, false},
+	} {
+		job := &Job{ID: "shop-db", Type: c.jobType, Meta: map[string]string{MetaComposeProject: "shop"},
+			TaskGroups: []TaskGroup{{Name: "db", Tasks: []Task{{Name: "db", RestartPolicy: c.restart}}}}}
+		cause := Cause{Code: CauseTaskFailed, Task: "db"}
+		(&DiagnosisInput{Job: job}).addRemedies(&Allocation{Job: job, TaskGroup: "db"}, &cause)
+		if got := slices.ContainsFunc(cause.Remedies, func(r Remedy) bool { return strings.Contains(r.Text, "restart: unless-stopped") }); got != c.want {
+			t.Errorf("%s job with %d attempts: remedies = %+v, want a restart policy among them: %t", c.jobType, c.restart.Attempts, cause.Remedies, c.want)
+		}
+	}
+}

@@ -174,6 +174,7 @@ var everydaySteps = []everydayStep{
 	{command: "stop -y", output: []string{`web stopped`, `!worker`}},
 	{command: "ps", output: []string{`PROJECT/web-2 .* exited`, `!running`}},
 	{command: "start", output: []string{`web healthy`, `worker healthy`}},
+	{command: "start web", output: []string{`\APROJECT/web is already running\n\z`}},
 
 	{version: "two", command: "up", output: []string{twoWebReplicas}},
 	{command: "exec web cat /index.html", output: []string{`\Atwo\n\z`}},

@@ -75,3 +75,17 @@ func TestPodBetweenCrashesIsNotReady(t *testing.T) {
 		}
 	}
 }
+
+func TestLostPodFailsOnlyAWaitWithoutDeadline(t *testing.T) {
+	for failsIfLost, want := range map[bool]string{true: "node a, which has shop/web-1, is unreachable", false: ""} {
+		job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Count: 1, Tasks: []cluster.Task{{Name: "main"}}}}}
+		j := &startingJob{services: []string{"web"}, pods: project.PodsReady, job: job, failsIfLost: failsIfLost,
+			progress: map[string]Progress{}, status: map[string]ServiceStatus{}, restarts: map[string]map[cluster.ID]int{}}
+		a := api.AllocListStub{ContainerName: "shop/web-1"}
+		a.NodeName, a.DesiredStatus, a.ClientStatus = "a", cluster.DesiredRun, cluster.ClientUnknown
+		New(Config{}).observePods(t.Context(), j, new(rollout.State), []api.AllocListStub{a})
+		if got := j.progress["web"].Failure; got != want {
+			t.Errorf("failsIfLost = %t: failure = %q, want %q", failsIfLost, got, want)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -228,5 +229,45 @@ func TestPreviousVersion(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: previous version = %s, want %s", history, got, want)
 		}
+	}
+}
+
+// serveReplicas gives the fake cluster the service shop/web, with a replica on the node n1 in each of the states.
+func serveReplicas(s *clitest.Session, states ...func(*cluster.Allocation)) {
+	job := clitest.ComposeJob("shop", "web")
+	job.TaskGroups[0].Count = len(states)
+	s.Fake.ServeJobs(job)
+	var stubs []api.AllocListStub
+	for i, change := range states {
+		a := &cluster.Allocation{ID: cluster.ID{byte(i + 1)}, Job: job, TaskGroup: "web", Index: int32(i), NodeName: "n1", DesiredStatus: cluster.DesiredRun,
+			ClientStatus: cluster.ClientRunning, TaskStates: []cluster.TaskState{{Name: "web", State: cluster.TaskRunning}}}
+		change(a)
+		stubs = append(stubs, api.StubOf(a))
+	}
+	s.Fake.Handlers[api.JobAllocsList] = func(string, url.Values, []byte) (any, error) { return stubs, nil }
+}
+
+func TestPSMarksStoppingContainers(t *testing.T) {
+	t.Chdir(t.TempDir())
+	s := newEverydaySession(t)
+	serveReplicas(s, func(*cluster.Allocation) {}, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+	if got, _ := s.Run("ps", "shop"); !regexp.MustCompile(`shop/web-1 .* running +0\nshop/web-2 .* running \(stopping\) +0\n`).MatchString(got) {
+		t.Errorf("got:\n%s\nwant only the second container to be stopping", got)
+	}
+}
+
+func TestLogsWarnOfUnreachableNode(t *testing.T) {
+	t.Chdir(t.TempDir())
+	s := newEverydaySession(t)
+	serveReplicas(s, func(a *cluster.Allocation) { a.ClientStatus = cluster.ClientUnknown })
+	if got, _ := s.Run("logs", "shop/web"); !strings.Contains(got, "node n1 is unreachable, so the logs of shop/web-1 are left out") {
+		t.Errorf("got %q, want a warning of the node", got)
+	}
+}
+
+func TestStatusHasNoCountForScheduledService(t *testing.T) {
+	rows := serviceRows(&api.Project{Services: []api.ProjectService{{Name: "dump"}, {Name: "web", Desired: 2}}})
+	if got := []string{rows[1][3], rows[2][3]}; !slices.Equal(got, []string{"-", "0/2"}) {
+		t.Errorf("running = %q, want - and 0/2", got)
 	}
 }

@@ -175,7 +175,11 @@ func (s *session) summary(p *api.Project) (pairs []cli.Pair) {
 func serviceRows(p *api.Project) [][]string {
 	rows := [][]string{{"Service", "Job", "Health", "Running", "Drift", "URLs"}}
 	for _, v := range p.Services {
-		rows = append(rows, []string{v.Name, v.JobID, string(v.Health), fmt.Sprintf("%d/%d", v.Healthy, v.Desired), orDash(string(v.Drift)), orDash(strings.Join(v.URLs, " "))})
+		running := fmt.Sprintf("%d/%d", v.Healthy, v.Desired)
+		if v.Healthy+v.Desired == 0 { // such as a scheduled service
+			running = "-"
+		}
+		rows = append(rows, []string{v.Name, v.JobID, string(v.Health), running, orDash(string(v.Drift)), orDash(strings.Join(v.URLs, " "))})
 	}
 	return rows
 }
