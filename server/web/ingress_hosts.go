@@ -43,7 +43,7 @@ func (h *apiHandler) refusedRoutes(r *request, sn *state.Snapshot, wanted []rout
 		return nil, err
 	}
 	handovers, err := routes.Handovers(sn, h.Core.Time())
-	for _, c := range routes.Conflicts(declared, wanted, handovers) {
+	for _, c := range routes.Conflicts(declared, routes.WithDefaultDomain(sn, wanted), handovers) {
 		refused = append(refused, api.RefusedRoute{Source: c.Wanted.Source, Reason: describeConflict(r, c)})
 	}
 	return refused, err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
 )
@@ -139,4 +140,23 @@ func TestDownReleasesRoutesOfProjectWithoutJobs(t *testing.T) {
 		w.expect("", "PUT /v1/project/shop/down", "", 200, "")
 		w.expect("dev", "PUT /v1/jobs", composeJob("next", "default", "ingress.host=a.test"), 200, "")
 	}
+}
+
+func TestNameInDefaultDomainStaysWithItsProject(t *testing.T) {
+	w := newProjectAPI(t)
+	settings, _ := json.Marshal(api.IngressSettings{Enabled: true, Domain: "home.lan"})
+	w.apply(&state.SwapMeta{At: 1, Swaps: []state.MetaSwap{{Key: metakey.IngressSettings, New: settings}}})
+	const hostless = "traefik.enable=true"
+	w.expect("", "PUT /v1/jobs", composeJob("shop", "prod", hostless), 200, "")
+	w.expect("", "PUT /v1/jobs", composeJob("shop", "prod", hostless, "changed"), 200, "")
+	w.expect("", "DELETE /v1/job/shop-web?namespace=prod", "", 200, "")
+
+	const owner = `belongs to project "shop"`
+	for _, host := range []string{"shop-web.prod.home.lan", "shop-web.prod." + cluster.IngressDomain} {
+		w.expect("", "PUT /v1/jobs", composeJob("blog", "default", "ingress.host="+host), 400, owner)
+		w.expect("", "PUT /v1/var/kube/ingress/blog", storedIngress("blog", host), 400, owner)
+	}
+	w.expect("", "PUT /v1/ingress/handover", `{"Host": "shop-web.prod.home.lan", "Project": "blog"}`, 200, "")
+	w.expect("", "PUT /v1/jobs", composeJob("blog", "default", "ingress.host=shop-web.prod.home.lan,wiki-web.home.lan"), 200, "")
+	w.expect("", "PUT /v1/jobs", composeJob("wiki", "default", hostless), 400, `belongs to project "blog"`)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/ingresssettings"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -21,6 +22,18 @@ type Declaration struct {
 	Namespace string
 	api.DeclaredRoute
 	IsObject bool // Source is a Kubernetes object
+
+	domains []string // see WithDefaultDomain
+}
+
+// WithDefaultDomain returns the declarations with the names that the ingress's default domain gives to
+// their routes without a host name.
+func WithDefaultDomain(sn *state.Snapshot, declared []Declaration) []Declaration {
+	domains, all := append(ingresssettings.DefaultDomains(sn), cluster.IngressDomain), slices.Clone(declared)
+	for i := range all {
+		all[i].domains = domains
+	}
+	return all
 }
 
 // Owner returns the project that declares the route.
@@ -30,7 +43,7 @@ func (d Declaration) Owner() api.ProjectName {
 
 // parse leaves the problems of the tags to the ingress.
 func (d Declaration) parse() route.ServiceRoutes {
-	parsed, _ := route.ParseTags(route.TaggedService{Origin: route.Origin{Namespace: d.Namespace, Job: d.Source, From: d.Service}, Tags: d.Tags})
+	parsed, _ := route.ParseTags(route.TaggedService{Origin: route.Origin{Namespace: d.Namespace, Job: d.Source, From: d.Service}, Tags: d.Tags, Domains: d.domains})
 	return parsed
 }
 
@@ -61,7 +74,7 @@ func ofServices(owner api.ProjectName, jobID string, services []project.ServiceR
 // OfObjects returns the routes of a namespace's Kubernetes objects as declarations.
 func OfObjects(namespace string, routes []api.DeclaredRoute) (all []Declaration) {
 	for _, r := range routes {
-		all = append(all, Declaration{namespace, r, true})
+		all = append(all, Declaration{Namespace: namespace, DeclaredRoute: r, IsObject: true})
 	}
 	return all
 }

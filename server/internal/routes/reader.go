@@ -39,7 +39,7 @@ type storedRoutes struct {
 	objects []Declaration
 }
 
-// Read returns the routes of all projects. It fails if a variable cannot be decrypted.
+// Read returns the routes of all projects, [WithDefaultDomain]. It fails if a variable cannot be decrypted.
 func (r *Reader) Read(sn *state.Snapshot, open vars.Open) (all []Declaration, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -63,7 +63,7 @@ func (r *Reader) Read(sn *state.Snapshot, open vars.Open) (all []Declaration, er
 		}
 	}
 	r.namespaces = next
-	return all, nil
+	return WithDefaultDomain(sn, all), nil
 }
 
 // digestOf identifies the variables of a namespace that can declare routes. A large object gets a new main
