@@ -1,11 +1,13 @@
 package volume
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -42,7 +44,7 @@ func TestBrowsingStaysInTheVolume(t *testing.T) {
 		{"up/.", 0, 9, "not a directory"},
 		{"gone", 0, 9, `no file "/gone"`},
 	} {
-		files, total, err := m.ReadDir(v.ID, c.name, c.offset, c.limit)
+		files, total, err := m.ReadDir(t.Context(), v.ID, c.name, c.offset, c.limit)
 		got := fmt.Sprint(total, ":")
 		for _, f := range files {
 			got += fmt.Sprintf(" %s %c %d,", f.Name, f.Type, f.Size)
@@ -62,5 +64,37 @@ func TestBrowsingStaysInTheVolume(t *testing.T) {
 		if got != want && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("ReadFile(%q) = %q, %v; want %q", name, got, err, want)
 		}
+	}
+}
+
+func TestLargeDirectoryIsPagedInBoundedMemory(t *testing.T) {
+	const count, limit = 3000, 2
+	path := t.TempDir()
+	var all []string
+	for i := range count {
+		all = append(all, fmt.Sprintf("%04d", i))
+		if err := os.WriteFile(filepath.Join(path, all[i]), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir, err := os.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close()
+	const pass = pagesPerPass * limit
+	for _, offset := range []int{0, 1, pass - 1, pass, pass + 1, 2 * pass, count - 1, count, count + pass, 1 << 30} {
+		names, total, err := pageOfNames(t.Context(), dir, offset, limit)
+		if want := all[min(offset, count):min(offset+limit, count)]; err != nil || total != count || !slices.Equal(names, want) {
+			t.Errorf("from %d: %q of %d, %v; want %q of %d", offset, names, total, err, want, count)
+		}
+		if cap(names) > count*2/3 {
+			t.Errorf("from %d: it has kept up to %d of %d names", offset, cap(names), count)
+		}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, _, err := pageOfNames(ctx, dir, 0, limit); !errors.Is(err, context.Canceled) {
+		t.Errorf("error = %v, want the cancellation", err)
 	}
 }

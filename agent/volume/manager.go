@@ -339,6 +339,19 @@ func (o dirOwner) mkdir(path string) error {
 	return os.Chmod(path, o.mode) // override the umask
 }
 
+// openRoot opens the directory of a usable volume. The caller closes it.
+func (m *Manager) openRoot(id cluster.ID) (cluster.Volume, *os.Root, error) {
+	r, err := m.lookup(id)
+	if err == nil {
+		err = r.checkUsable()
+	}
+	if err != nil {
+		return r.Volume, nil, err
+	}
+	root, err := fstree.OpenRoot(r.Volume.HostPath)
+	return r.Volume, root, err
+}
+
 // checkUsable returns nil if tasks can use the volume: its directory exists on the original mount,
 // and it is neither incomplete nor migrating.
 func (m volumeMeta) checkUsable() error {

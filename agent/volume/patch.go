@@ -72,14 +72,7 @@ func WriteFiles(ctx context.Context, to io.Writer, dir string, names []filetree.
 // ListFiles visits the volume's files, each directory before its content. With names, it visits only those,
 // and reads their digests. Tasks may be using the volume.
 func (m *Manager) ListFiles(ctx context.Context, id cluster.ID, names []filetree.Name, visit func(filetree.File) error) error {
-	r, err := m.lookup(id)
-	if err == nil {
-		err = r.checkUsable()
-	}
-	if err != nil {
-		return err
-	}
-	root, err := fstree.OpenRoot(r.Volume.HostPath)
+	_, root, err := m.openRoot(id)
 	if err != nil {
 		return err
 	}

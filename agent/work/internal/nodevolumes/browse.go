@@ -14,8 +14,8 @@ import (
 
 // ReadDir is volume.Manager.ReadDir for any volume.
 func (m *Manager) ReadDir(ctx context.Context, v cluster.Volume, name string, offset, limit int) (files []filetree.File, total int, err error) {
-	err = m.using(ctx, v.ID, cluster.ClaimNone, func(_ context.Context, own *Manager) (err error) {
-		files, total, err = own.store.ReadDir(v.ID, name, offset, limit)
+	err = m.using(ctx, v.ID, cluster.ClaimNone, func(ctx context.Context, own *Manager) (err error) {
+		files, total, err = own.store.ReadDir(ctx, v.ID, name, offset, limit)
 		return err
 	})
 	return files, total, err
