@@ -166,3 +166,57 @@ func TestStartDoesNotWaitForContainersOfParameterizedJob(t *testing.T) {
 		f.must(r.Start(r.ctx, []string{job.ID}, StartOptions{Timeout: time.Hour}))
 	})
 }
+
+func TestImageUpdateAppliesToNextRun(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployBackup(strings.Replace(withBackup, "depends_on", "volumes: ['dumps:/dumps'], depends_on", 1) + "volumes: {dumps: {}}")
+		f.launch(1)
+		f.registry["app@"+newDigest] = newDigest
+		r := f.newRunOf(nil)
+		plan, err := r.PlanImageUpdate(r.ctx, ImageUpdateRequest{Digests: map[string]string{"app": newDigest}, KeepStateful: true})
+		f.must(err)
+		if len(plan.Jobs) != 2 || plan.Jobs[0].ID != "shop-backup" || len(plan.Writes[0].Volumes) != 1 || len(plan.Held)+len(plan.Warnings) > 0 {
+			t.Fatalf("plan = %s, want backup with its volume, and db", toJSON(t, plan))
+		}
+		f.must(r.UpdateImages(r.ctx, plan, ApplyOptions{Timeout: time.Hour}))
+		f.expect("job shop-backup: stopped=false starts=0", "job shop-backup/periodic-1: stopped=false starts=1", "job shop-db: stopped=false starts=2")
+
+		f.launch(2)
+		for id, want := range map[string]bool{"shop-backup/periodic-1": false, "shop-backup/periodic-2": true} {
+			if image := referenceOf(f.job(id), "backup"); strings.HasSuffix(image, newDigest) != want {
+				t.Errorf("%s runs %s, want the new digest: %t", id, image, want)
+			}
+		}
+		f.expect(`alloc shop-backup/periodic-2\S+ running .*hunter1`)
+		f.expectUpToDate(project.Request{})
+	})
+}
+
+func TestImageUpdateOfScheduledServiceAlone(t *testing.T) {
+	for name, test := range map[string]struct {
+		stopped []string
+		updated bool
+	}{
+		"running":            {updated: true},
+		"suspended":          {stopped: []string{"shop-backup"}},
+		"stopped dependency": {stopped: []string{"shop-db"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, f *fixture) {
+				f.registry["tool"], f.registry["tool@"+newDigest] = f.registry["app"], newDigest
+				f.deployBackup(strings.Replace(withBackup, "backup: {image: app", "backup: {image: tool", 1))
+				r := f.loadedRun()
+				f.must(r.Stop(r.ctx, test.stopped))
+				wasStopped := f.job("shop-backup").Stop
+				plan, err := r.PlanImageUpdate(r.ctx, ImageUpdateRequest{Digests: map[string]string{"tool": newDigest}})
+				f.must(err)
+				f.must(r.UpdateImages(r.ctx, plan, ApplyOptions{Timeout: time.Hour}))
+				job := f.job("shop-backup")
+				if image := referenceOf(job, "backup"); strings.HasSuffix(image, newDigest) != test.updated || (len(plan.Held) == 0) != test.updated || job.Stop != wasStopped {
+					t.Errorf("image = %s, held = %v, stopped = %t; want it updated: %t", image, plan.Held, job.Stop, test.updated)
+				}
+				f.expect("job shop-backup: .* starts=0", "job shop-db: .* starts=1")
+			})
+		})
+	}
+}
