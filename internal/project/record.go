@@ -12,9 +12,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// recordFormat is the newest format of a Record that this version understands. A record has it only while
-// version 0.3.0 would start services on the wrong data; see Record.Encode.
-const recordFormat = 2
+// The formats of a Record. A version refuses those that are later than its own, so Record.Encode uses
+// the lowest that is safe.
+const (
+	inPlaceFormat = 2 // version 0.3.0 would start services on the wrong data
+	copyFormat    = 3 // version 0.4.0 would drop Copy, and claim the original's host names and networks
+
+	recordFormat = copyFormat // the newest that this version understands
+)
 
 // Record holds the decisions about a project that later runs must keep, also after `down` and from
 // another checkout. It has no secrets.
@@ -183,8 +188,13 @@ func DecodeRecord(text string) (Record, error) {
 // Encode returns the JSON of the record.
 func (r Record) Encode() string {
 	importing := slices.ContainsFunc(slices.Collect(maps.Values(r.Imports)), func(i Import) bool { return !i.Done })
-	if r.Format = 1; r.InPlace || len(r.Directories) > 0 || importing {
-		r.Format = recordFormat
+	switch {
+	case !r.Copy.IsZero():
+		r.Format = copyFormat
+	case r.InPlace || len(r.Directories) > 0 || importing:
+		r.Format = inPlaceFormat
+	default:
+		r.Format = 1
 	}
 	text, _ := json.Marshal(r) // none of its types can fail
 	return string(text)

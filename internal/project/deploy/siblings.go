@@ -47,7 +47,24 @@ func (p *planner) separateFromSiblings(ctx context.Context) (err error) {
 		}
 	}
 	p.renameNewHosts(own)
-	return p.report(problems...)
+	if err := p.report(problems...); err != nil {
+		return err
+	}
+	return p.checkCopySupported(ctx)
+}
+
+// checkCopySupported refuses the first Record.Copy while a server of version 0.4.0 could not read it.
+func (p *planner) checkCopySupported(ctx context.Context) error {
+	if !p.record.Copy.IsZero() || p.plan.Record.Copy.IsZero() {
+		return nil
+	}
+	features, err := p.jobFeatures(ctx)
+	if err != nil || features.ServerLevel >= level3 {
+		return err
+	}
+	return cluster.Errorf(cluster.CodeRejected, "keep project %q apart from project %q: a server of this cluster does not support second copies, "+
+		"so nothing was changed: upgrade all servers first, or give this project its own host names, ports, networks and container names",
+		p.config.Name, p.siblings[0].name)
 }
 
 // findSiblings takes a project for a sibling if it has the same origin or the files' default name, and if
@@ -277,6 +294,9 @@ func (p *planner) sharedVolumes(s sibling) (shared []string) {
 	if s.record != nil {
 		theirs = append(theirs, s.record.Volumes...)
 	}
+	if s.name == p.bundle.DefaultName {
+		theirs = append(theirs, p.volumesOfRemovedServices(s.name)...)
+	}
 	for _, name := range wanted {
 		switch v := p.bundle.Volumes[name]; {
 		case slices.Contains(own, name):
@@ -290,6 +310,26 @@ func (p *planner) sharedVolumes(s sibling) (shared []string) {
 		}
 	}
 	return shared
+}
+
+// volumesOfRemovedServices infers the volumes of the services that the original does not run, because its
+// record lists only those that it has created. They are the ones that this project has not created
+// either, unless the original has a counterpart, as with a name that contains ${COMPOSE_PROJECT_NAME}.
+func (p *planner) volumesOfRemovedServices(original string) (names []string) {
+	for _, j := range p.selected {
+		if _, deployed := p.jobs[project.JobID(original, j.Services[0])]; deployed {
+			continue
+		}
+		for _, name := range j.Volumes {
+			_, exists := p.volumes[name]
+			counterpart := strings.ReplaceAll(name, p.config.Name, original)
+			_, hasOwn := p.volumes[counterpart]
+			if exists && !slices.Contains(p.record.Volumes, name) && (counterpart == name || !hasOwn) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
 }
 
 // writableMounts returns the volumes that a service's containers can write to. Its group also requests

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/composefile"
 )
@@ -185,4 +186,64 @@ func TestCopyAsksBeforeItWritesToDataOfRemovedOriginal(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCopyAsksBeforeItWritesToExternalVolumeOfRemovedOriginal(t *testing.T) {
+	for name, test := range map[string]struct {
+		volume, mount string
+		removed       []string
+		asks          bool
+	}{
+		"project removed":     {volume: "rows", mount: "data:/data", asks: true},
+		"service removed":     {volume: "rows", mount: "data:/data", removed: []string{"shop-db"}, asks: true},
+		"only read":           {volume: "rows", mount: "data:/data:ro"},
+		"one for each":        {volume: "${COMPOSE_PROJECT_NAME}-rows", mount: "data:/data"},
+		"name only by chance": {volume: "devices", mount: "data:/data", asks: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, f *fixture) {
+				for _, name := range []string{"rows", "shop-rows", "dev-rows", "devices"} {
+					_, err := f.newRunOf(nil).connection.CreateVolume(t.Context(), &cluster.Volume{Name: name, Class: "nas"})
+					f.must(err)
+				}
+				f.write("compose.yaml", fmt.Sprintf("name: shop\nvolumes: {data: {external: true, name: %q}}\n"+
+					"services: {web: {image: app}, db: {image: app, volumes: [%q]}}", test.volume, test.mount))
+				f.must(f.newRunAs("shop").up())
+				f.must(f.newRunAs("shop").down(DownRequest{Jobs: test.removed}))
+				plan, err := f.newRunAs("dev").plan(project.Request{})
+				f.must(err)
+				if got := fmt.Sprint(plan.Confirmations); (got != "[]") != test.asks || test.asks && !strings.Contains(got, test.volume) {
+					t.Errorf("confirmations = %s, want one about the volume: %t", got, test.asks)
+				}
+				f.must(f.newRunAs("dev").up())
+				if plan, err = f.newRunAs("dev").plan(project.Request{}); err != nil || len(plan.Confirmations) > 0 {
+					t.Errorf("next plan = %+v, %v; want no confirmation", plan, err)
+				}
+			})
+		})
+	}
+}
+
+// Version 0.4.0 rewrites a record of format 1 or 2 without Copy, and refuses a later format.
+func TestOnlyRecordOfCopyIsClosedToOlderVersions(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", routedShop)
+		f.must(f.newRunAs("shop").up())
+		f.must(f.newRunAs("staging").up())
+		f.must(f.newRunAs("staging").down(DownRequest{}))
+		f.expect(`compose/shop: .*"Format":1`, `compose/staging: .*"Format":3`)
+	})
+}
+
+func TestCopyIsRefusedUntilServersAreUpgraded(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.oldServers = true
+		f.write("compose.yaml", strings.Replace(routedShop, "container_name: front, ", "", 1))
+		f.must(f.newRunAs("shop").up())
+		if err := f.newRunAs("staging").up(); !strings.Contains(fmt.Sprint(err), `apart from project "shop"`) {
+			t.Errorf("error = %v, want a refusal", err)
+		}
+		f.expect("!staging")
+		f.must(f.newRunAs("shop").up())
+	})
 }
