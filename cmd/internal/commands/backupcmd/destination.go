@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/agekeys"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -50,10 +51,8 @@ func destinationAdd(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			for _, result := range results {
-				if result.Error != "" {
-					c.Out.Warn("backups will fail on node %s: %s", result.Node, termfmt.OneLine(result.Error))
-				}
+			for _, line := range groupByText(results, func(r api.DestinationResult) string { return r.Error }) {
+				c.Out.Warn("backups will fail on %s", line)
 			}
 			printWarnings(c, results)
 			c.Out.Line("Tested and stored backup destination %q", name)
@@ -69,11 +68,28 @@ func destinationAdd(app *cli.App) *cli.Command {
 }
 
 func printWarnings(c *cli.Context, results []api.DestinationResult) {
+	for _, line := range groupByText(results, func(r api.DestinationResult) string { return r.Warning }) {
+		c.Out.Warn("%s", line)
+	}
+}
+
+// groupByText returns a line such as "nodes a, b: TEXT" for each distinct text that is not empty.
+func groupByText(results []api.DestinationResult, textOf func(api.DestinationResult) string) (lines []string) {
+	var texts []string
+	nodes := map[string][]string{}
 	for _, result := range results {
-		if result.Warning != "" {
-			c.Out.Warn("node %s: %s", result.Node, termfmt.OneLine(result.Warning))
+		if text := textOf(result); text != "" {
+			texts, nodes[text] = lists.AppendUnique(texts, text), append(nodes[text], result.Node)
 		}
 	}
+	for _, text := range texts {
+		noun := "node"
+		if len(nodes[text]) > 1 {
+			noun = "nodes"
+		}
+		lines = append(lines, fmt.Sprintf("%s %s: %s", noun, strings.Join(nodes[text], ", "), termfmt.OneLine(text)))
+	}
+	return lines
 }
 
 // readDestination returns the destination that the command line describes.

@@ -18,9 +18,9 @@ func DiskWarning(sn *state.Snapshot, disk cluster.BackupDisk, dir string) string
 	if !disk.IsAtRisk(countNodes(sn)) {
 		return ""
 	}
-	risk := " is only on this node, so backups there are lost with the node"
+	risk := " is on a local disk, so backups there are lost with the node"
 	if disk == cluster.BackupOnVolumeDisk {
-		risk = " is on the same file system as the node's volumes, so backups there are lost with them"
+		risk = " is on the same file system as the volumes, so backups there are lost with them"
 	}
 	return dir + risk + ": mount network storage there, or use a bucket"
 }
