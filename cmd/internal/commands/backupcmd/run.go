@@ -93,10 +93,7 @@ func backUpMember(c *cli.Context, client *api.Client, source storedbackup.Source
 		storedbackup.PrintSaved(c, client, source.Volume, op)
 		return op, nil
 	}
-	var stored api.StoredBackups
-	q := api.Query{Params: map[string][]string{"list": {"false"}}}
-	if _, err := client.Get(c.Ctx(), api.StoredBackupsList.URL(source.Volume.ID.String()), q, &stored); err == nil &&
-		stored.Destination == "" && stored.ListError == "" {
+	if stored, err := readNodeStatus(c, client, source.Volume.ID); err == nil && stored.Destination == "" && stored.ListError == "" {
 		c.Out.Warn("volume %q is not backed up, because it has no backup destination", source.Name)
 		return nil, nil
 	}

@@ -27,7 +27,8 @@ func backupTest(app *cli.App) *cli.Command {
 		Long: "The volume's node restores the newest backup, with those of the service's other volumes. It starts a\n" +
 			"copy of the service that has its environment and secrets, but no network, host access or other data.\n" +
 			"The test passes when the copy is healthy, and its action \"backup-test\" and -command have succeeded.\n" +
-			"Everything is then removed. The test continues if the command is interrupted.\n\n" +
+			"Everything is then removed. The test continues if the command is interrupted. If a volume's first\n" +
+			"backup is running or due, the command waits for it.\n\n" +
 			"With -sample, or without free space, nothing is restored: an archive is read and verified, and of a\n" +
 			"restic backup a random sample of files. `cluster volume status` shows the last result.",
 		Example: "cluster backup test shop\ncluster backup test -command 'psql -U postgres -c \"select count(*) from orders\"' shop_data\n" +
@@ -76,6 +77,11 @@ func testBackups(c *cli.Context, client *api.Client) (err error) {
 		return fmt.Errorf("test %q: namespace %q has no such volume or project: `cluster backup list` shows them",
 			cli.TruncateInput(c.Args().First()), source.Namespace)
 	}
+	if t.choice == (storedbackup.Choice{}) {
+		if _, err := awaitFirstBackup(c, client, &source); err != nil {
+			return err
+		}
+	}
 	test, err := t.test(source)
 	if test != nil && c.WantsStructured() {
 		err = cmp.Or(c.PrintStructured(test), err)
@@ -88,12 +94,28 @@ func (t *backupTester) testProject(selected selection) error {
 	var tests []*api.BackupTest
 	var covered []string
 	var failures []error
-	for _, source := range selected.sources {
-		if source.Volume == nil || slices.Contains(covered, source.Name) {
+	var sources []storedbackup.Source
+	for _, source := range selected.sources { // first, because a test also restores the service's other volumes
+		if source.Volume == nil {
 			continue
 		}
-		if source.Volume.History().Newest == nil {
+		hasBackup, err := source.Volume.History().Newest != nil, error(nil)
+		if t.choice.At.IsZero() {
+			hasBackup, err = awaitFirstBackup(t.Context, t.client, &source)
+		}
+		switch {
+		case t.Ctx().Err() != nil:
+			return t.Ctx().Err()
+		case err != nil:
+			failures = append(failures, err)
+		case hasBackup:
+			sources = append(sources, source)
+		default:
 			t.Out.Warn("volume %q is not tested, because it has no stored backup", source.Name)
+		}
+	}
+	for _, source := range sources {
+		if slices.Contains(covered, source.Name) {
 			continue
 		}
 		if !t.WantsStructured() {
@@ -159,7 +181,7 @@ func (t *backupTester) test(source storedbackup.Source) (*api.BackupTest, error)
 
 // report prints a finished test, and returns its error.
 func (t *backupTester) report(v *cluster.Volume, test *api.BackupTest) error {
-	r := test.Result
+	r := *test.Result
 	for _, note := range r.Notes {
 		t.Out.Warn("%s", termfmt.Printable(note))
 	}
@@ -172,7 +194,20 @@ func (t *backupTester) report(v *cluster.Volume, test *api.BackupTest) error {
 		return agekeys.WithIdentityHint(test.ErrorReason.Errorf(cluster.CodeRejected, "test volume %q: %s", v.Name, termfmt.Printable(r.Error)))
 	}
 	if !t.WantsStructured() {
-		t.Out.Line("Backup %s passed in %s: %s", r.Backup, testrestore.Round(r.Duration), termfmt.Printable(testrestore.Describe(r)))
+		r.Job = t.serviceName(v.Namespace, r.Job)
+		t.Out.Line("Backup %s passed in %s: %s", r.Backup, testrestore.Round(r.Duration), termfmt.Printable(testrestore.Describe(&r)))
 	}
 	return nil
+}
+
+// serviceName returns a job's display name, or its ID if it cannot be read. id can be "".
+func (t *backupTester) serviceName(namespace, id string) string {
+	if id == "" {
+		return ""
+	}
+	job, _, err := t.client.Job(t.Ctx(), id, api.Query{Namespace: namespace})
+	if err != nil {
+		return id
+	}
+	return job.DisplayName()
 }

@@ -41,7 +41,7 @@ func (r *testRun) runService(ctx context.Context) error {
 	if r.result.Job = r.Service.Job.ID; len(c.Omitted) > 0 {
 		r.note("the copy ran without %s", strings.Join(c.Omitted, ", "))
 	}
-	r.enter("Starting a copy of %s without a network", r.Service.Job.ID)
+	r.enter("Starting a copy of %s without a network", r.Service.Job.DisplayName())
 	r.stall.Reset(recoveryStallTimeout + c.Checks.Timeout) // the image may have to be pulled
 	err := c.Job.Validate().Err()
 	if err == nil {
@@ -67,9 +67,9 @@ func (r *testRun) runService(ctx context.Context) error {
 		r.output = r.logTails(ctx, a)
 	}
 	if len(dumps) > 0 {
-		return fmt.Errorf("the copy of %s failed: %w", r.Service.Job.ID, err)
+		return fmt.Errorf("the copy of %s failed: %w", r.Service.Job.DisplayName(), err)
 	}
-	return fmt.Errorf("the files were restored, but the copy of %s failed: %w", r.Service.Job.ID, err)
+	return fmt.Errorf("the files were restored, but the copy of %s failed: %w", r.Service.Job.DisplayName(), err)
 }
 
 // awaitHealth returns the job's allocation, if it has one, also with an error.

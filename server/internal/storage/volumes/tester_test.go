@@ -166,6 +166,21 @@ func (w *testerWorld) addService(actions ...cluster.Action) {
 	w.mustApply(&state.RegisterJob{Job: job})
 }
 
+func TestFailureNamesTheServiceOfAProject(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTesterWorld(t, testerKnobs{})
+		w.addService()
+		job := *w.Snapshot().Job("default", "db")
+		job.Meta = map[string]string{cluster.MetaComposeProject: "shop"}
+		w.mustApply(&state.RegisterJob{Job: &job})
+		w.request(w.data(), api.BackupTestRequest{})
+		pass(time.Hour)
+		if r := w.status(w.data().ID).Result; !strings.Contains(r.Error, "the copy of shop/db failed") || r.Job != "db" {
+			t.Errorf("got the error %q for the job %q, want shop/db in the error, and the job's ID", r.Error, r.Job)
+		}
+	})
+}
+
 // startCopy gives the test's job a healthy allocation.
 func (w *testerWorld) startCopy() {
 	for job := range w.Snapshot().Jobs("default", "") {
