@@ -20,13 +20,15 @@ type EventFormatter struct {
 	Namespace string            // objects in other namespaces get their namespace as a prefix
 	lastText  map[string]string // by topic and key
 	lastAlloc map[cluster.ID]reportedAlloc
-	services  map[cluster.JobKey]string // the names of the projects' jobs that events have shown
+	services  map[cluster.JobKey]string // the names of the projects' jobs
+	tests     map[cluster.JobKey]string // the names of their backup tests
 }
 
 // reportedAlloc is what an [EventFormatter] last reported about an allocation.
 type reportedAlloc struct {
 	state, health string
-	eventTime     int64 // of the newest task event
+	eventTime     int64  // of the newest task event
+	container     string // its name in its project, or ""
 }
 
 // maxRemembered limits the objects that a [EventFormatter] remembers, because a stream may run for
@@ -73,14 +75,32 @@ type eventAlloc struct {
 
 // jobName returns PROJECT/SERVICE if that is known, and otherwise "job ID".
 func (f *EventFormatter) jobName(namespace, id string) string {
-	return cmp.Or(f.services[cluster.JobKey{Namespace: namespace, ID: id}], "job "+id)
+	key := cluster.JobKey{Namespace: namespace, ID: id}
+	return cmp.Or(f.services[key], f.tests[key], "job "+id)
+}
+
+// AddJob makes the formatter use the job's name in its project, which it otherwise learns only from the
+// job's own events. The job needs only its IDs, namespace and meta. Add a parent before its children.
+func (f *EventFormatter) AddJob(job *cluster.Job) {
+	f.makeRoom()
+	if job.ProjectName() != "" {
+		f.services[job.Key()] = job.DisplayName()
+	} else if parent := f.services[cluster.JobKey{Namespace: job.Namespace, ID: job.ParentID}]; parent != "" && job.IsBackupTest() {
+		f.tests[job.Key()] = "backup test of " + parent
+	}
+}
+
+// makeRoom initializes the formatter, and starts over at maxRemembered.
+func (f *EventFormatter) makeRoom() {
+	if f.lastText == nil || len(f.lastText)+len(f.lastAlloc)+len(f.services)+len(f.tests) > maxRemembered {
+		f.lastText, f.lastAlloc = map[string]string{}, map[cluster.ID]reportedAlloc{}
+		f.services, f.tests = map[cluster.JobKey]string{}, map[cluster.JobKey]string{}
+	}
 }
 
 // Format formats an event.
 func (f *EventFormatter) Format(e *Event) FormattedEvent {
-	if f.lastText == nil || len(f.lastText)+len(f.lastAlloc)+len(f.services) > maxRemembered {
-		f.lastText, f.lastAlloc, f.services = map[string]string{}, map[cluster.ID]reportedAlloc{}, map[cluster.JobKey]string{}
-	}
+	f.makeRoom()
 	var p eventPayload
 	if err := json.Unmarshal(e.Payload, &p); err != nil {
 		return describe(e.Topic+" "+e.Key, ": "+e.Type) // from a newer server
@@ -90,20 +110,18 @@ func (f *EventFormatter) Format(e *Event) FormattedEvent {
 	case p.Stream != nil:
 		return describe("", "some events are missing here: "+p.Stream.Reason)
 	case p.Job != nil:
-		if p.Job.ProjectName() != "" {
-			f.services[p.Job.Key()] = p.Job.DisplayName()
-		}
+		f.AddJob(p.Job)
 		formatted = formatJob(e, &p, f.jobName(p.Job.Namespace, p.Job.ID))
 	case p.Evaluation != nil:
-		formatted = formatEval(p.Evaluation, f.jobName(p.Evaluation.Namespace, p.Evaluation.JobID))
+		formatted = f.formatEval(p.Evaluation)
 	case p.Allocation != nil:
-		return f.addNamespace(e, f.formatAlloc(&p.Allocation.AllocFields, cmp.Or(p.Allocation.ContainerName, p.Allocation.Name)))
+		return f.addNamespace(e, f.formatAlloc(&p.Allocation.AllocFields, p.Allocation.ContainerName))
 	case p.Deployment != nil:
 		formatted = formatDeployment(e, p.Deployment, f.jobName(p.Deployment.Namespace, p.Deployment.JobID))
 	case p.Node != nil:
 		return f.formatNode(e, p.Node)
 	case p.Service != nil:
-		formatted = formatService(e, p.Service)
+		formatted = f.formatService(e, p.Service)
 	case p.Volume != nil:
 		if formatted = describe("volume "+p.Volume.Name, fmt.Sprintf(" is %s", p.Volume.State)); e.Type == "HostVolumeDeleted" {
 			formatted = describe("volume "+p.Volume.Name, " was deleted")
@@ -149,7 +167,7 @@ func formatJob(e *Event, p *eventPayload, subject string) FormattedEvent {
 	return FormattedEvent{} // allocation events cover it
 }
 
-func formatEval(e *cluster.Evaluation, subject string) FormattedEvent {
+func (f *EventFormatter) formatEval(e *cluster.Evaluation) FormattedEvent {
 	if len(e.FailedTGAllocs) == 0 {
 		return FormattedEvent{}
 	}
@@ -157,11 +175,13 @@ func formatEval(e *cluster.Evaluation, subject string) FormattedEvent {
 	for _, name := range slices.Sorted(maps.Keys(e.FailedTGAllocs)) {
 		groups = append(groups, fmt.Sprintf("%s (%d)", name, max(1, e.QueuedAllocations[name])))
 	}
-	return describe(subject, fmt.Sprintf(": cannot place %s: see `cluster why %s`", strings.Join(groups, ", "), strings.TrimPrefix(subject, "job "))).notable(cluster.ConditionUnhealthy)
+	name := cmp.Or(f.services[cluster.JobKey{Namespace: e.Namespace, ID: e.JobID}], e.JobID)
+	return describe(f.jobName(e.Namespace, e.JobID), fmt.Sprintf(": cannot place %s: see `cluster why %s`", strings.Join(groups, ", "), name)).notable(cluster.ConditionUnhealthy)
 }
 
 // formatAlloc describes what changed since the allocation's last event.
-func (f *EventFormatter) formatAlloc(a *AllocFields, name string) FormattedEvent {
+func (f *EventFormatter) formatAlloc(a *AllocFields, container string) FormattedEvent {
+	name := cmp.Or(container, f.tests[cluster.JobKey{Namespace: a.Namespace, ID: a.JobID}], a.Name)
 	subject := fmt.Sprintf("%s on %s", name, cmp.Or(a.NodeName, a.NodeID.Short()))
 	state := a.ClientStatus.String()
 	if a.DesiredStatus != cluster.DesiredRun && !a.ClientStatus.Terminal() {
@@ -173,7 +193,7 @@ func (f *EventFormatter) formatAlloc(a *AllocFields, name string) FormattedEvent
 	}
 	last, task := newestTaskEvent(a)
 	was, known := f.lastAlloc[a.ID]
-	f.lastAlloc[a.ID] = reportedAlloc{state, health, max(was.eventTime, last.Time)}
+	f.lastAlloc[a.ID] = reportedAlloc{state, health, max(was.eventTime, last.Time), container}
 	var formatted FormattedEvent
 	switch {
 	case !known && a.CreateIndex == a.ModifyIndex:
@@ -297,8 +317,13 @@ func (f *EventFormatter) formatNode(e *Event, n *cluster.Node) FormattedEvent {
 	return formatted
 }
 
-func formatService(e *Event, s *cluster.ServiceRegistration) FormattedEvent {
-	at := fmt.Sprintf("service %s at %s", s.ServiceName, s.Address)
+// formatService names the container if the service only has the name that a project derives from its job's ID.
+func (f *EventFormatter) formatService(e *Event, s *cluster.ServiceRegistration) FormattedEvent {
+	name := "service " + s.ServiceName
+	if strings.EqualFold(s.ServiceName, strings.NewReplacer("_", "-", ".", "-").Replace(s.JobID)) {
+		name = cmp.Or(f.lastAlloc[s.AllocID].container, f.services[cluster.JobKey{Namespace: s.Namespace, ID: s.JobID}], name)
+	}
+	at := name + " at " + s.Address
 	if s.Port != 0 {
 		at += fmt.Sprintf(":%d", s.Port)
 	}

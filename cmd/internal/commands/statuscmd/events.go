@@ -54,17 +54,27 @@ func showEvents(c *cli.Context, client *api.Client) error {
 			q.Since = time.Minute
 		}
 	}
+	var selected *target.Target
 	if c.NArg() > 0 || c.String("job") != "" || c.IsSet("project") {
 		if len(q.Topics) > 0 {
 			return errors.New("show events: a name or -job cannot be combined with -topic: use -topic Allocation:JOB")
 		}
 		var err error
-		if q.Topics, q.Namespace, err = topicsOfName(c, client); err != nil {
+		if selected, err = resolveName(c, client); err != nil {
 			return err
 		}
+		q.Topics, q.Namespace = topicsOf(selected), selected.Namespace
 	}
 	t := api.EventFormatter{Namespace: q.Namespace}
+	if !c.Bool("json") {
+		addJobs(c, client, &t)
+	}
 	return followEvents(c.Ctx(), client, q, func(e *api.Events) error {
+		if selected != nil && selected.Container != "" {
+			if e.Events = containerEvents(selected, e.Events); len(e.Events) == 0 {
+				return nil
+			}
+		}
 		if c.Bool("json") {
 			line, err := json.Marshal(e)
 			if err != nil {
@@ -82,29 +92,48 @@ func showEvents(c *cli.Context, client *api.Client) error {
 	})
 }
 
-// topicsOfName returns the topics of NAME, or of the job that -job or `job JOB` names.
-func topicsOfName(c *cli.Context, client *api.Client) (topics []string, namespace string, _ error) {
+// addJobs gives the formatter the current jobs, whose own events may be older than the stream.
+func addJobs(c *cli.Context, client *api.Client, f *api.EventFormatter) {
+	// A caller who may not list jobs can still read other events.
+	stubs, _, _ := client.Jobs(c.Ctx(), api.Query{Namespace: f.Namespace, Params: map[string][]string{"meta": {"true"}}})
+	for _, stub := range stubs {
+		f.AddJob(&cluster.Job{ID: stub.ID, ParentID: stub.ParentID, Namespace: stub.Namespace, Meta: stub.Meta})
+	}
+}
+
+// resolveName resolves NAME, or the job that -job or `job JOB` names.
+func resolveName(c *cli.Context, client *api.Client) (*target.Target, error) {
 	job := c.String("job")
 	if c.NArg() == 2 && c.Args().First() == "job" && job == "" {
 		job = c.Args().Get(1)
 	} else if c.NArg() == 2 || c.NArg() == 1 && job != "" {
-		return nil, "", errors.New("show events: specify one name, as in `cluster events shop`")
+		return nil, errors.New("show events: specify one name, as in `cluster events shop`")
 	}
 	if job != "" || c.NArg() == 2 {
 		key, err := resolve.Job(c, client, job)
-		return []string{"*:" + key.ID}, key.Namespace, err
+		return &target.Target{Namespace: key.Namespace, Name: key.ID, Services: []target.Service{{Name: key.ID, Job: &cluster.Job{ID: key.ID}}}}, err
 	}
 	t, err := target.ResolveArgument(c, client)
-	if err != nil {
-		return nil, "", err
+	switch {
+	case err != nil:
+		return nil, err
+	case len(t.Services) == 0:
+		return nil, fmt.Errorf("show events: project %q has no services", t.Project)
+	case t.Container != "":
+		return t, requireContainer(c, client, t)
 	}
-	if len(t.Services) == 0 {
-		return nil, "", fmt.Errorf("show events: project %q has no services", t.Project)
+	return t, nil
+}
+
+// topicsOf returns topics that cover the target's events.
+func topicsOf(t *target.Target) (topics []string) {
+	if t.Container != "" && t.Services[0].Job.IsTemplate() { // each launch has another job ID
+		return []string{api.TopicAllocation, api.TopicService}
 	}
 	for _, s := range t.Services {
 		topics = lists.AppendUnique(topics, "*:"+s.Job.ID)
 	}
-	return topics, t.Namespace, nil
+	return topics
 }
 
 // followEvents calls handle once for each batch of events, in order, until the stream ends or

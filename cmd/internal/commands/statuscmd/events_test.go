@@ -16,6 +16,10 @@ import (
 func TestEventsResumeAfterDisconnect(t *testing.T) {
 	asked := []string{}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/jobs" { // events must not need this permission
+			http.Error(w, "Permission denied", http.StatusForbidden)
+			return
+		}
 		asked = append(asked, r.URL.Query().Get("index")+r.URL.Query().Get("since"))
 		if len(asked) == 3 {
 			fmt.Fprintln(w, "the stream ends: ACL token not found")
