@@ -5,6 +5,7 @@ package grants
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -43,12 +44,16 @@ func Report(c *cli.Context, client *api.Client, token *cluster.ACLToken, first b
 	}
 }
 
+// needNoPolicy has the prefixes of jobs' own variables, and of those that store projects. Only deployments
+// read the latter, and copy the secrets to the jobs' variables.
+var needNoPolicy = []string{"nomad/jobs/", "compose/", "kube/", api.ProjectVariablePath("")}
+
 // WarnOfFirstToken warns that tasks now need a policy, if any variable requires one.
 func WarnOfFirstToken(c *cli.Context, client *api.Client, subject string) {
 	known, _, _ := client.Variables(c.Ctx(), api.Query{Namespace: "*"}) // the token exists, so an error must not hide it
 	for _, v := range known {
-		if !strings.HasPrefix(v.Path+"/", "nomad/jobs/") {
-			c.Out.Warn("%s need a policy for variables outside nomad/jobs/JOB, such as %q: `cluster job plan` lists them, "+
+		if !slices.ContainsFunc(needNoPolicy, func(prefix string) bool { return strings.HasPrefix(v.Path+"/", prefix) }) {
+			c.Out.Warn("%s need a policy for variables other than their own, such as %q: `cluster job plan` lists them, "+
 				"and `cluster acl policy apply -job JOB NAME FILE` grants them", subject, v.Path)
 			return
 		}

@@ -6,7 +6,6 @@ package accesscmd
 import (
 	"crypto/sha256"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -26,10 +25,13 @@ func accessAdd(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "add", Short: "grant a user remote access and print a login token for `cluster login`", Args: "NAME", MinArgs: 1, MaxArgs: 1,
 		Long: "-may takes a comma-separated list of permissions, which apply in the namespace of -namespace:\n\n" + strings.Join(known, "\n") + "\n\n" +
+			"JOB is a job's ID, or a service of a deployed project, such as shop/web. Without it, a permission\n" +
+			"applies to all jobs. \"manage projects\" does not include \"exec\" or \"read files\": add them if needed.\n\n" +
 			"Treat the login token like a password and give it only to that user.\n" +
 			"`cluster access remove NAME` revokes it on all servers immediately. The command creates an ACL\n" +
 			"policy and an ACL token, both named NAME.",
-		Example: "cluster access add deputy -may \"read logs,restart web\" -namespace shop\ncluster access add laptop -may everything -ttl 90d",
+		Example: "cluster access add deputy -may \"read logs,restart web\" -namespace shop\n" +
+			"cluster access add ann -may \"manage projects,exec shop/web\"\ncluster access add laptop -may everything -ttl 90d",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(),
 			&cli.StringFlag{Name: "may", Usage: "comma-separated `PERMISSIONS`, such as \"deploy web\""},
 			cli.TTLFlag("ttl", "expire after `DURATION`, such as 12h, 90d or 2w (default: never)")},
@@ -45,7 +47,7 @@ func accessAdd(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			login, err := prepareGrant(c, client, g)
+			login, err := prepareGrant(c, client, &g)
 			if err != nil {
 				return err
 			}
@@ -124,13 +126,13 @@ func grantIn(c *cli.Context, name, namespace string) (grant, error) {
 // is also the description of the policy that applyGrant writes.
 const namespaceSeparator = " in "
 
-// prepareGrant validates the grant, frees its name and returns a login without a secret.
-func prepareGrant(c *cli.Context, client *api.Client, g grant) (link.Login, error) {
+// prepareGrant validates and resolves the grant, frees its name and returns a login without a secret.
+func prepareGrant(c *cli.Context, client *api.Client, g *grant) (link.Login, error) {
 	all, err := grants.ListGrantees(c, client) // first, so that an unauthorized caller gets a permission error
 	if err != nil {
 		return link.Login{}, err
 	}
-	if err := checkNamespace(c, client, g); err != nil {
+	if err := checkNamespace(c, client, *g); err != nil {
 		return link.Login{}, err
 	}
 	login, err := newLogin(c, client)
@@ -143,53 +145,7 @@ func prepareGrant(c *cli.Context, client *api.Client, g grant) (link.Login, erro
 	if err := freeGranteeName(c, client, g.name, all); err != nil {
 		return link.Login{}, err
 	}
-	return login, warnUnknownJobs(c, client, g)
-}
-
-// warnUnknownJobs warns about jobs that the permissions name but that do not exist. They may be
-// misspelled, or not registered yet. It rejects words that are clearly not meant as a job.
-func warnUnknownJobs(c *cli.Context, client *api.Client, g grant) error {
-	var existing, known []string
-	for _, phrase := range acl.Phrases() {
-		if words := strings.TrimSuffix(phrase[0], " [JOB]"); strings.Contains(words, " ") {
-			known = append(known, words)
-		}
-	}
-	for entry := range strings.SplitSeq(g.permissions, ",") {
-		entry = strings.TrimSpace(entry)
-		name := acl.JobOf(entry)
-		if name == "" || strings.Contains(name+g.namespace, "*") {
-			continue
-		}
-		if existing == nil {
-			list, _, err := client.Jobs(c.Ctx(), api.Query{Namespace: g.namespace})
-			if err != nil {
-				return err
-			}
-			existing = []string{}
-			for _, job := range list {
-				existing = append(existing, job.ID)
-			}
-		}
-		if slices.Contains(existing, name) {
-			continue
-		}
-		if slices.Contains([]string{"read secrets", "read variables", "read vars"}, entry) {
-			return cluster.Errorf(cluster.CodeInvalid, "invalid permission %q: it would apply to a job named %q, and -may cannot grant variables alone: "+
-				"use \"manage projects\", or write a policy with a variables block, and apply it with `cluster acl policy apply`", entry, name)
-		}
-		hint, verb := "", strings.TrimSuffix(entry, name)
-		if suggestion := cluster.Nearest(entry, known); suggestion != "" {
-			hint = fmt.Sprintf(": did you mean %q?", suggestion)
-		} else if suggestion := cli.ClosestMatch(name, existing); suggestion != "" {
-			hint = fmt.Sprintf(": did you mean %q?", verb+suggestion)
-		}
-		if hint != "" {
-			hint += fmt.Sprintf(" If so, correct it with `cluster access update %s -may …`", cli.ShellQuote(g.name))
-		}
-		c.Out.Warn("job %q does not exist in namespace %q yet%s", name, g.namespace, hint)
-	}
-	return nil
+	return login, g.resolveNames(c, client)
 }
 
 // checkNamespace rejects a namespace that does not exist. A pattern with * is accepted, because it

@@ -56,7 +56,7 @@ func accessPipeline(app *cli.App) *cli.Command {
 				return cluster.Errorf(cluster.CodeInvalid, "read flag -project-id %q: expected a number: GitLab shows it in the project's settings, and for GitHub run `gh api repos/%s --jq .id`", cli.TruncateInput(id), project)
 			}
 			g.needsRemote = true
-			login, err := prepareGrant(c, client, g)
+			login, err := prepareGrant(c, client, &g)
 			if err != nil {
 				return err
 			}

@@ -9,7 +9,6 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/grants"
-	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -46,7 +45,7 @@ func updateAccess(c *cli.Context, client *api.Client) error {
 		err = checkNamespace(c, client, g)
 	}
 	if err == nil {
-		err = warnUnknownJobs(c, client, g)
+		err = g.resolveNames(c, client)
 	}
 	if err == nil {
 		err = replaceGrant(c, client, one, all, g)
@@ -122,6 +121,7 @@ func isOwnGeneratedPolicy(c *cli.Context, client *api.Client, policy *cluster.AC
 	}) {
 		return false, err
 	}
-	rules, _, err := acl.Rules(splitGrantDescription(policy.Description))
+	permissions, namespace := splitGrantDescription(policy.Description)
+	rules, err := policyRules(permissions, namespace, serviceJobsIn(policy.Rules))
 	return err == nil && rules == policy.Rules && policy.JobACL == nil, nil
 }
