@@ -29,8 +29,8 @@ func storedPolicy(s *clitest.Session) *cluster.ACLPolicy {
 
 func TestPermissionsTakeServiceNames(t *testing.T) {
 	for _, c := range []struct{ may, jobs, output string }{
-		{"restart shop/web, Read Logs shop/web", "restart shop-web,read logs shop-web", "permissions: restart shop/web, Read Logs shop/web in default"},
-		{"exec blog/api", "exec api", "permissions: exec blog/api in default"},
+		{"restart shop/web, Read Logs shop/web", "restart shop-web,read logs shop-web", "permissions: restart shop-web, Read Logs shop-web in default"},
+		{"exec blog/api", "exec api", "permissions: exec api in default"},
 		{"exec shop/legacy", "exec shop/legacy", "permissions: exec shop/legacy in default"},
 		{"exec shop/app", "exec shop-app", "the permissions for shop/app also apply to shop/proxy"},
 		{"exec wiki/web", "exec wiki/web", "for a service, deploy its project first"},
@@ -50,7 +50,7 @@ func TestPermissionsTakeServiceNames(t *testing.T) {
 				t.Errorf("got status %d and\n%s\nwant %q", status, got, c.output)
 			}
 			want, _, _ := acl.Rules(c.jobs, cluster.DefaultNamespace)
-			if policy := storedPolicy(s); (policy == nil) != (want == "") || policy != nil && !strings.HasPrefix(policy.Rules, want) {
+			if policy := storedPolicy(s); (policy == nil) != (want == "") || policy != nil && policy.Rules != want {
 				t.Errorf("stored %+v, want the rules\n%s", policy, want)
 			}
 		})
@@ -61,7 +61,7 @@ func TestPermissionsForARemovedServiceCanBeUpdated(t *testing.T) {
 	s := newShop(t)
 	s.Run("access", "add", "ann", "-may", "restart shop/web")
 	s.Fake.ServeJobs(clitest.ComposeJob("shop", "db"))
-	const want = "Permissions of ann: exec shop/db in default (before: restart shop/web in default)\n"
+	const want = "Permissions of ann: exec shop-db in default (before: restart shop-web in default)\n"
 	if got, _ := s.Run("access", "update", "ann", "-may", "exec shop/db"); got != want || !strings.Contains(storedPolicy(s).Rules, `job "shop-db"`) {
 		t.Errorf("got %q and %+v, want %q and rules for shop-db", got, storedPolicy(s), want)
 	}

@@ -5,7 +5,6 @@ package accesscmd
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -17,38 +16,18 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// serviceComment ends a policy's rules once for each service. The description has the service's name and
-// the rules have its job's ID, so this shows that they still agree when the job is gone.
-const serviceComment = "# service %s is job %s\n"
-
-// policyRules is acl.Rules for permissions that can name services. jobs has their job IDs by name.
-func policyRules(permissions, namespace string, jobs map[string]string) (string, error) {
+// withJobIDs returns the permissions with each service's name replaced by its job's ID. jobs has those by name.
+func withJobIDs(permissions string, jobs map[string]string) string {
 	entries := strings.Split(permissions, ",")
 	for i, entry := range entries {
 		if name := acl.JobOf(entry); jobs[name] != "" {
-			entries[i] = strings.TrimSuffix(strings.TrimSpace(entry), name) + jobs[name]
+			entries[i] = strings.TrimSuffix(strings.TrimRight(entry, " "), name) + jobs[name]
 		}
 	}
-	rules, _, err := acl.Rules(strings.Join(entries, ","), namespace)
-	for _, name := range slices.Sorted(maps.Keys(jobs)) {
-		rules += fmt.Sprintf(serviceComment, name, jobs[name])
-	}
-	return rules, err
+	return strings.Join(entries, ",")
 }
 
-// serviceJobsIn returns the jobs that policyRules was given.
-func serviceJobsIn(rules string) map[string]string {
-	jobs := map[string]string{}
-	for line := range strings.Lines(rules) {
-		var name, id string
-		if _, err := fmt.Sscanf(line, serviceComment, &name, &id); err == nil {
-			jobs[name] = id
-		}
-	}
-	return jobs
-}
-
-// resolveNames rewrites the grant's rules for the jobs of the services that it names. A job's ID takes
+// resolveNames replaces the services that the grant names by their jobs. A job's ID takes
 // precedence. It warns about unknown names, which may be misspelled, or not deployed yet.
 func (g *grant) resolveNames(c *cli.Context, client *api.Client) (err error) {
 	var existing []*cluster.Job
@@ -81,7 +60,8 @@ func (g *grant) resolveNames(c *cli.Context, client *api.Client) (err error) {
 		}
 	}
 	if len(jobs) > 0 && g.rules != "" {
-		g.rules, err = policyRules(g.permissions, g.namespace, jobs)
+		g.permissions = withJobIDs(g.permissions, jobs)
+		g.rules, _, err = acl.Rules(g.permissions, g.namespace)
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/grants"
+	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -121,7 +122,6 @@ func isOwnGeneratedPolicy(c *cli.Context, client *api.Client, policy *cluster.AC
 	}) {
 		return false, err
 	}
-	permissions, namespace := splitGrantDescription(policy.Description)
-	rules, err := policyRules(permissions, namespace, serviceJobsIn(policy.Rules))
+	rules, _, err := acl.Rules(splitGrantDescription(policy.Description))
 	return err == nil && rules == policy.Rules && policy.JobACL == nil, nil
 }
