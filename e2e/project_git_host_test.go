@@ -109,9 +109,11 @@ func (h *gitHost) servePrivateRegistry(t *testing.T) {
 func (h *gitHost) startServer(t *testing.T, port, program string, args ...string) {
 	var server sync.WaitGroup
 	t.Cleanup(server.Wait)
+	cmd := h.Any(t.Context(), program, args...)
+	cmd.WaitDelay = 5 * time.Second // its children can keep the output open
 	server.Go(func() {
-		if _, stderr, err := h.Run(t.Context(), h.Any(t.Context(), program, args...)); t.Context().Err() == nil {
-			t.Errorf("the server on port %s has exited: %v: %s", port, err, stderr)
+		if output, err := cmd.CombinedOutput(); t.Context().Err() == nil { // h.Run has the time limit of a CLI command
+			t.Errorf("the server on port %s has exited: %v: %s", port, err, output)
 		}
 	})
 	waitUntil(t, "a server on port "+port, func(ctx context.Context) error {
