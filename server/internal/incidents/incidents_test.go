@@ -33,7 +33,7 @@ func TestOOMKillLastsUntilTheTaskRunsAgain(t *testing.T) {
 	c.report(a, started)
 	const line = "02:14-02:16 oom-kill shop/db down: killed at its memory limit of 512 MiB x2"
 	got := c.expect(line)[0]
-	if want := "cluster logs -until 2030-01-10T02:14:00.004Z -tail 20 shop/db"; got.LogsCommand != want || got.NodeName != "a" || got.Project != "shop" {
+	if want := "cluster logs -until 2030-01-10T02:14:00.004Z -tail 20 -alloc " + a.String() + " -task main shop/db"; got.LogsCommand != want || got.NodeName != "a" || got.Project != "shop" {
 		t.Errorf("got %+v, want the command %s", got, want)
 	}
 	c.apply(&state.DeregisterJob{At: c.at(), Namespace: job.Namespace, ID: job.ID, Purge: true})

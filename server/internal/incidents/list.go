@@ -110,16 +110,13 @@ func logsCommand(i api.Incident) string {
 		return command
 	}
 	words, name := []string{"cluster job logs"}, i.JobID
-	inProject := i.Project != "" && strings.HasPrefix(i.Object, i.Project+"/")
-	if inProject {
+	if i.Project != "" && strings.HasPrefix(i.Object, i.Project+"/") {
 		words, name = []string{"cluster logs"}, i.Object
 	}
 	if i.Namespace != cluster.DefaultNamespace {
 		words = append(words, "-namespace="+cluster.ShellWord(i.Namespace))
 	}
 	switch {
-	case !i.CauseTime.IsZero() && inProject:
-		words = append(words, "-until", i.CauseTime.Format(time.RFC3339Nano), "-tail 20")
 	case !i.CauseTime.IsZero():
 		words = append(words, "-until", i.CauseTime.Format(time.RFC3339Nano), "-tail 20 -alloc", i.AllocID.String(), "-task", cluster.ShellWord(i.Task))
 	case i.End.IsZero():

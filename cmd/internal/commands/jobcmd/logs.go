@@ -3,9 +3,6 @@
 package jobcmd
 
 import (
-	"fmt"
-
-	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/server/api"
@@ -26,7 +23,7 @@ func jobLogs(app *cli.App) *cli.Command {
 			&cli.GenericFlag{Name: "tail", Value: &cli.LineCountValue{DefaultCount: tasklog.DefaultTailLines}, Usage: "start with the last `N` lines of each log (10 if N is omitted)"},
 			&cli.GenericFlag{Name: "n", Value: &cli.LineCountValue{DefaultCount: tasklog.DefaultTailLines}, Usage: "same as -tail `N`"},
 			&cli.StringFlag{Name: "group", Usage: "show only allocations of group `NAME`"},
-			&cli.StringFlag{Name: "alloc", Usage: "show only the allocation with this full `ID`, as an incident names it"},
+			tasklog.AllocFlag(),
 			&cli.StringFlag{Name: "task", Usage: "show only task `NAME`"},
 			&cli.BoolFlag{Name: "stdout", Usage: "show only standard output"},
 			&cli.BoolFlag{Name: "stderr", Usage: "show only standard error"},
@@ -49,10 +46,8 @@ func jobLogs(app *cli.App) *cli.Command {
 				task = c.Args().Get(1)
 			}
 			l := &tasklog.JobStreamer{Client: client, Key: key, Group: c.String("group"), Task: task, Tail: tail, Out: c.Out, Notes: c.App.Stderr}
-			if text := c.String("alloc"); text != "" {
-				if l.Alloc, err = cluster.ParseID(text); err != nil {
-					return fmt.Errorf("read flag -alloc %q: expected a full allocation ID; `cluster alloc logs` takes a prefix", cli.TruncateInput(text))
-				}
+			if l.Alloc, err = tasklog.AllocFromFlag(c); err != nil {
+				return err
 			}
 			if !c.Bool("stderr") || c.Bool("stdout") {
 				l.Streams = append(l.Streams, tasklog.Stream{Name: "stdout", To: c.App.Stdout})

@@ -26,11 +26,13 @@ func everydayLogs(app *cli.App, spec cli.Spec) *cli.Command {
 	if timestamps, ok := cli.FindFlag(spec.Flags, "timestamps").(*cli.BoolFlag); ok {
 		timestamps.Aliases = []string{"t"}
 	}
-	spec.Flags = append(spec.Flags, target.ProjectFlag())
+	spec.Flags = append(spec.Flags, tasklog.AllocFlag(), target.ProjectFlag())
 	spec.RunWithClient = func(c *cli.Context, client *api.Client) error {
 		var t *target.Target
 		var err error
-		if !c.IsSet("job") {
+		if c.IsSet("alloc") {
+			t, err = target.ResolveArgument(c, client)
+		} else if !c.IsSet("job") {
 			t, err = resolveUnlessAlloc(c, client)
 		}
 		switch {
@@ -51,7 +53,10 @@ func logRequestFromFlags(c *cli.Context) (r logRequest, err error) {
 	if r.times, err = tasklog.RangeFromFlags(c); err != nil {
 		return r, err
 	}
-	r.follow, r.streams = c.Bool("f"), bothStreams(c)
+	if r.alloc, err = tasklog.AllocFromFlag(c); err != nil {
+		return r, err
+	}
+	r.follow, r.streams, r.task = c.Bool("f"), bothStreams(c), c.String("task")
 	if c.Bool("stdout") != c.Bool("stderr") {
 		r.streams = slices.DeleteFunc(r.streams, func(s tasklog.Stream) bool { return !c.Bool(s.Name) })
 	}
@@ -81,7 +86,7 @@ func printNamedLogs(c *cli.Context, client *api.Client, t *target.Target, unreso
 			selected = append(selected, other)
 		}
 	}
-	task := c.String("task")
+	task := r.task
 	if c.NArg() > 1 && t.Project == "" { // as in `job logs`
 		task = strings.Join(c.Args().Tail(), " ")
 	}
@@ -135,7 +140,7 @@ func printRemovedLogs(c *cli.Context, client *api.Client, r logRequest, unresolv
 		return err
 	}
 	if key, err := tasklog.FindJob(c, client, missing.Project, r.times); err == nil && key.ID == missing.Project && len(names) == 0 {
-		r.services = []target.Service{{Job: &cluster.Job{ID: key.ID}}}
+		r.services = []target.Service{{Job: &cluster.Job{ID: key.ID}, Task: r.task}}
 		return s.streamLogs(r)
 	}
 	return unresolved

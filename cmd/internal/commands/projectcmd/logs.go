@@ -34,6 +34,8 @@ type logRequest struct {
 	times   *tasklog.Range // may be nil
 	tail    int            // negative means all
 	follow  bool
+	alloc   cluster.ID // zero means all
+	task    string     // "" means all
 	streams []tasklog.Stream
 	// services are those that are printed. With project, which is the name in the logs, a search also
 	// includes the services that were removed.
@@ -73,7 +75,7 @@ func (s *session) printLogsOf(names []string, r logRequest) error {
 			job = &cluster.Job{ID: v.JobID}
 		}
 		nameInLogs = cmp.Or(nameInLogs, job.Meta[project.MetaProject]) // manifests have another
-		r.services = append(r.services, target.Service{Name: s.name + "/" + v.Name, Job: job})
+		r.services = append(r.services, target.Service{Name: s.name + "/" + v.Name, Job: job, Task: r.task})
 	}
 	if len(names) == 0 {
 		r.project = cmp.Or(nameInLogs, s.name)
@@ -94,7 +96,7 @@ func (s *session) streamLogs(r logRequest) error {
 		}
 	}
 	streamer := func(job, task string, color int) *tasklog.JobStreamer {
-		return &tasklog.JobStreamer{Client: s.client, Key: cluster.JobKey{Namespace: s.namespace, ID: job}, Task: task, Tail: r.tail, Selects: r.selects,
+		return &tasklog.JobStreamer{Client: s.client, Key: cluster.JobKey{Namespace: s.namespace, ID: job}, Task: task, Alloc: r.alloc, Tail: r.tail, Selects: r.selects,
 			SkipsUnreachable: true, LabelWidth: width, FirstColor: color, Out: s.Out, Notes: s.App.Stderr, Streams: r.streams}
 	}
 	var jobs tasklog.JobSet
@@ -103,7 +105,7 @@ func (s *session) streamLogs(r logRequest) error {
 	}
 	if r.project != "" && r.times.Searches() {
 		jobs.Project = r.project
-		jobs.Former = func(job string) *tasklog.JobStreamer { return streamer(job, "", len(r.services)) }
+		jobs.Former = func(job string) *tasklog.JobStreamer { return streamer(job, r.task, len(r.services)) }
 	}
 	started, followed := s.App.Now().UnixNano(), map[string]bool{}
 	jobs.Running = func(ctx context.Context) (launches []*tasklog.JobStreamer) {

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strconv"
@@ -31,6 +32,21 @@ import (
 type Stream struct {
 	Name string
 	To   io.Writer
+}
+
+// AllocFlag returns -alloc, which sets JobStreamer.Alloc.
+func AllocFlag() cli.Flag {
+	return &cli.StringFlag{Name: "alloc", Usage: "show only the replica with this full `ID`, as an incident names it"}
+}
+
+// AllocFromFlag returns the zero ID without -alloc.
+func AllocFromFlag(c *cli.Context) (id cluster.ID, err error) {
+	if text := c.String("alloc"); text != "" {
+		if id, err = cluster.ParseID(text); err != nil {
+			return id, fmt.Errorf("read flag -alloc %q: expected a full allocation ID; `cluster alloc logs` takes a prefix", cli.TruncateInput(text))
+		}
+	}
+	return id, nil
 }
 
 // JobStreamer prints the logs of all allocations of a job.
