@@ -94,7 +94,7 @@ func showEvents(c *cli.Context, client *api.Client) error {
 
 // addJobs gives the formatter the current jobs, whose own events may be older than the stream.
 func addJobs(c *cli.Context, client *api.Client, f *api.EventFormatter) {
-	// A caller who may not list jobs can still read other events.
+	// Without permission to list jobs, a token can still read other events.
 	stubs, _, _ := client.Jobs(c.Ctx(), api.Query{Namespace: f.Namespace, Params: map[string][]string{"meta": {"true"}}})
 	for _, stub := range stubs {
 		f.AddJob(&cluster.Job{ID: stub.ID, ParentID: stub.ParentID, Namespace: stub.Namespace, Meta: stub.Meta})
