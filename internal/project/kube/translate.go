@@ -202,6 +202,13 @@ func (s *Source) Translate(record project.Record) *project.Bundle {
 	return bundle
 }
 
+// manifestFields has the fields that become the task options which a node can refuse.
+var manifestFields = map[string]string{
+	"pid_mode": "hostPID", "ipc_mode": "hostIPC", "network_mode": "hostNetwork", "mount": "volumes",
+	"privileged": "securityContext.privileged", "cap_add": "securityContext.capabilities", "sysctl": "securityContext.sysctls",
+	"security_opt": "securityContext",
+}
+
 // Explain implements project.Source.
 func (s *Source) Explain(p project.Problem) project.Problem {
 	i := slices.IndexFunc(s.Objects, func(o *Object) bool {
@@ -229,7 +236,9 @@ func (s *Source) Explain(p project.Problem) project.Problem {
 		p.Text = strings.NewReplacer("the service", "the pod", "publish another port", "use another hostPort, or a Service").Replace(p.Text)
 	case p.Code == project.ProblemMemory, p.Code == project.ProblemCPU:
 		p.Text = strings.NewReplacer("it reserves", "it requests", "the reservation", "resources.requests").Replace(p.Text)
-	case p.Code == project.ProblemUnrunnable, p.Code == project.ProblemVolumeMissing: // the text names the setting
+	case p.Code == project.ProblemVolumeMissing: // the text names the volume
+	case p.Code == project.ProblemUnrunnable && manifestFields[p.Path.Last()] != "": // the text can have only the value
+		p.Text = manifestFields[p.Path.Last()] + ": " + p.Text
 	case p.Path != "" && p.Path != group:
 		p.Text += fmt.Sprintf(" (in the job's %s)", p.Path.Last())
 	}

@@ -159,6 +159,12 @@ func TestProblemsOfAJobPointAtTheManifest(t *testing.T) {
 	if p := s.Explain(project.Problem{Service: "web", Text: "failed"}); p.Text != "failed" {
 		t.Errorf("a problem of the whole job became %q", p.Text)
 	}
+	for option, want := range map[string]string{"pid_mode": "hostPID: host is not allowed", "runtime": "host is not allowed (in the job's runtime)"} {
+		refused := project.Problem{Code: project.ProblemUnrunnable, Path: group.Label("task", "main").Field("config").Field(option), Text: "host is not allowed"}
+		if got := s.Explain(refused).Text; got != want {
+			t.Errorf("the refused option %s became %q, want %q", option, got, want)
+		}
+	}
 	if p := s.Explain(project.Problem{Service: "other"}); p.Key != "" {
 		t.Errorf("a problem of another job is at %s", p.Key)
 	}
