@@ -138,7 +138,6 @@ func TestDecodeJobNamesVolumesByKey(t *testing.T) {
 	}
 }
 
-// A check sets only the check_restart values that differ from its service's.
 func TestTaskOverridesBackoffWithZero(t *testing.T) {
 	raw := []byte(`{"TaskGroups": [{"RestartPolicy": {"Delay": 5, "MaxDelay": 60, "ResetAfter": 600},
 		"Tasks": [{"RestartPolicy": {"MaxDelay": 0}}, {"RestartPolicy": {"ResetAfter": 0}}]}]}`)
@@ -154,6 +153,7 @@ func TestTaskOverridesBackoffWithZero(t *testing.T) {
 	}
 }
 
+// A check sets only the check_restart values that differ from its service's.
 func TestChecksInheritCheckRestart(t *testing.T) {
 	job := decoded(t, `{"ID": "x", "TaskGroups": [{"Name": "g", "Services": [{"CheckRestart": {"Limit": 3, "Grace": "30s"},
 		"Checks": [{"Name": "as it is"}, {"Name": "own", "CheckRestart": {"Grace": "5s"}}]}, {"Name": "without", "Checks": [{"CheckRestart": {"Limit": 1}}]}]}]}`)
