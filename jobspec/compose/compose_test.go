@@ -141,6 +141,9 @@ func TestServiceKeys(t *testing.T) {
 
 		`deploy: {replicas: 4, update_config: {parallelism: 0, delay: 20s, failure_action: rollback, order: stop-first}}`: {
 			`max_parallel = 4 min_healthy_time = "20s"`, `auto_revert = true stop_first = true`},
+		`deploy: {update_config: {delay: 1s}}`:                 {`min_healthy_time = "2s"`},
+		`deploy: {update_config: {delay: 1s, monitor: 500ms}}`: {`min_healthy_time = "1s"`},
+		`deploy: {update_config: {delay: 1s, monitor: 5s}}`:    {`min_healthy_time = "5s"`},
 		`deploy: {placement: {constraints: ["node.labels.disk == ssd", "node.platform.arch!=aarch64"], preferences: [{spread: node.labels.zone}], max_replicas_per_node: 1}}`: {
 			`attribute = "${meta.disk}" value = "ssd"`, `operator = "!=" value = "arm64"`, `operator = "distinct_property" value = "1"`, `spread { attribute = "${meta.zone}" }`},
 		`deploy: {placement: {constraints: ["engine.labels.x == y"]}}`: {`error services.s.deploy.placement.constraints`},

@@ -222,8 +222,8 @@ func (b *jobBuilder) waitsForOwner(service string, visited map[string]bool) bool
 }
 
 const (
-	// minHealthyTime is how long a container must run, or be healthy, before an update continues.
-	minHealthyTime = 2 * time.Second
+	// defaultMonitor is how long a container must run, or be healthy, before an update continues.
+	defaultMonitor = 2 * time.Second
 	// startAllowance is the time for pulling an image and starting a container, before its health
 	// check has to pass.
 	startAllowance = 10 * time.Minute
@@ -241,7 +241,7 @@ func (b *jobBuilder) update(group *hclblock.Block, services []types.ServiceConfi
 	if c.Parallelism != nil {
 		update.Put("max_parallel", cmp.Or(*c.Parallelism, uint64(max(b.count, 1))))
 	}
-	stable := max(minHealthyTime, time.Duration(c.Delay), time.Duration(c.Monitor))
+	stable := max(cmp.Or(time.Duration(max(c.Monitor, 0)), defaultMonitor), time.Duration(c.Delay))
 	deadline := startAllowance + stable.Truncate(time.Minute)
 	for _, s := range services {
 		if s.HealthCheck != nil {
