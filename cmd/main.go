@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
+	_ "github.com/cluster/cluster/cmd/internal/startupgc"
 	"github.com/cluster/cluster/driver"
 )
 

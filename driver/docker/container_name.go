@@ -8,7 +8,6 @@ package docker
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 
@@ -17,15 +16,16 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // labelName has the container_name that a container has, or waits for.
 const labelName = "cluster.container_name"
 
-var containerNamePattern = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{1,252}$`)
+var containerNamePattern = lazy.Regexp(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{1,252}$`)
 
 func checkContainerName(name string) error {
-	if name != "" && !containerNamePattern.MatchString(name) {
+	if name != "" && !containerNamePattern().MatchString(name) {
 		return fmt.Errorf("%.100q is invalid: use 2 to 253 letters, digits, dots, dashes and underscores, and start with a letter or digit", name)
 	}
 	return nil

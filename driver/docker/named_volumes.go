@@ -10,7 +10,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -20,6 +19,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // NamedVolume is a Docker named volume, which outlives its tasks. Another runtime can migrate it
@@ -81,12 +81,12 @@ func (v *volumeNames) update(present bool, names ...string) error {
 
 // anonymousVolumePattern matches the names of anonymous volumes, which are removed with their
 // container.
-var anonymousVolumePattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
+var anonymousVolumePattern = lazy.Regexp(`^[0-9a-f]{64}$`)
 
 // namedVolumesOf returns the named volumes among a container's mounts.
 func namedVolumesOf(mounts []container.MountPoint) (names []string) {
 	for _, m := range mounts {
-		if m.Type == mount.TypeVolume && m.Name != "" && !anonymousVolumePattern.MatchString(m.Name) {
+		if m.Type == mount.TypeVolume && m.Name != "" && !anonymousVolumePattern().MatchString(m.Name) {
 			names = append(names, m.Name)
 		}
 	}
@@ -192,7 +192,7 @@ func (d *Driver) NamedVolumes(ctx context.Context) (found []NamedVolume, err err
 		return err
 	})
 	for _, v := range volumes.Items {
-		if _, known := slices.BinarySearch(names, v.Name); !known && !anonymousVolumePattern.MatchString(v.Name) {
+		if _, known := slices.BinarySearch(names, v.Name); !known && !anonymousVolumePattern().MatchString(v.Name) {
 			found = append(found, NamedVolume{Name: v.Name, Folder: v.Mountpoint, Stays: "no task on this node is known to have used it"})
 		}
 	}

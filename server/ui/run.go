@@ -8,13 +8,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/text/hclblock"
+	"github.com/cluster/cluster/internal/text/lazy"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -109,7 +109,7 @@ func variableFile(s *api.JobSubmission) string {
 	text := s.Variables
 	for _, name := range slices.Sorted(maps.Keys(s.VariableFlags)) {
 		value := s.VariableFlags[name]
-		if !unquotedValue.MatchString(value) {
+		if !unquotedValue().MatchString(value) {
 			value = hclblock.String(value)
 		}
 		text = strings.TrimSuffix(text, "\n")
@@ -124,8 +124,8 @@ func variableFile(s *api.JobSubmission) string {
 // unquotedValue matches values that need no quotes in a variable file. bareAssignment matches a
 // line whose value may be missing them.
 var (
-	unquotedValue  = regexp.MustCompile(`^([\[{]|(-?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?|true|false|null)$)`)
-	bareAssignment = regexp.MustCompile(`^\s*([\pL_][\pL\pN_-]*)\s*=\s*([^\s"(].*?)\s*$`)
+	unquotedValue  = lazy.Regexp(`^([\[{]|(-?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?|true|false|null)$)`)
+	bareAssignment = lazy.Regexp(`^\s*([\pL_][\pL\pN_-]*)\s*=\s*([^\s"(].*?)\s*$`)
 )
 
 // quoteBareValues quotes single-line values that are not expressions.
@@ -135,7 +135,7 @@ func quoteBareValues(variables string) string {
 	}
 	lines := strings.Split(variables, "\n")
 	for i, line := range lines {
-		if found := bareAssignment.FindStringSubmatch(line); found != nil && !unquotedValue.MatchString(found[2]) {
+		if found := bareAssignment().FindStringSubmatch(line); found != nil && !unquotedValue().MatchString(found[2]) {
 			lines[i] = found[1] + " = " + hclblock.String(found[2])
 		}
 	}

@@ -61,6 +61,9 @@ func (app *App) Run(ctx context.Context, args []string) int {
 		out.help(root, app.Groups, line)
 		return exitcode.OK
 	}
+	if len(line.Path) > 0 {
+		root.Commands = line.Path[:1] // the library would prepare all of them
+	}
 	err = root.RunContext(ctx, append([]string{"cluster"}, line.Argv...))
 	if err == nil {
 		return exitcode.OK

@@ -192,10 +192,10 @@ func (e *Engine) tryLock(ctx context.Context) (*projectLock, error) {
 
 // emptyRecord stands in for the record of a new project, because older clients cannot read a variable
 // that has none.
-var emptyRecord = project.Record{}.Clone().Encode()
+var emptyRecord = sync.OnceValue(func() string { return project.Record{}.Clone().Encode() })
 
 func (e *Engine) setHolder(ctx context.Context, v *cluster.Variable, lock *cluster.VariableLock) error {
-	items := map[string]string{recordItem: cmp.Or(v.Items[recordItem], emptyRecord), holderItem: e.config.Holder}
+	items := map[string]string{recordItem: cmp.Or(v.Items[recordItem], emptyRecord()), holderItem: e.config.Holder}
 	return writeItems(ctx, e.client, v, items, lock)
 }
 
@@ -212,9 +212,9 @@ func (e *Engine) releaseLock(ctx context.Context, lock *projectLock) error {
 	if err != nil {
 		return err
 	}
-	items := map[string]string{recordItem: cmp.Or(v.Items[recordItem], emptyRecord)}
+	items := map[string]string{recordItem: cmp.Or(v.Items[recordItem], emptyRecord())}
 	_ = writeItems(ctx, e.client, v, items, lock.token()) // otherwise the next run removes the holder
-	if err := e.client.UnlockVariable(ctx, &lock.variable); err != nil || items[recordItem] != emptyRecord {
+	if err := e.client.UnlockVariable(ctx, &lock.variable); err != nil || items[recordItem] != emptyRecord() {
 		return err
 	}
 	if v, err = e.readVariable(ctx, e.recordPath()); err == nil && maps.Equal(v.Items, items) {

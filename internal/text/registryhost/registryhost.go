@@ -2,16 +2,16 @@
 package registryhost
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // DockerHub is the registry of the image names that have none.
 const DockerHub = "docker.io"
 
-var hostPattern = regexp.MustCompile(`^([a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?|\[[0-9a-f:]{2,39}\])(:[0-9]{1,5})?$`)
+var hostPattern = lazy.Regexp(`^([a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?|\[[0-9a-f:]{2,39}\])(:[0-9]{1,5})?$`)
 
 // Of returns the host in a registry's address or URL, with Docker Hub's aliases replaced.
 func Of(address string) string {
@@ -54,7 +54,7 @@ func Same(a, b string) bool { return Of(strings.ToLower(a)) == Of(strings.ToLowe
 // which can be a misplaced password.
 func Parse(address string) (string, error) {
 	host := Of(strings.ToLower(address))
-	if !hostPattern.MatchString(host) || !canStartImageName(host) {
+	if !hostPattern().MatchString(host) || !canStartImageName(host) {
 		return "", cluster.Errorf(cluster.CodeInvalid, "invalid registry: specify its host as in image names, such as ghcr.io or git.example.org:3000")
 	}
 	return host, nil

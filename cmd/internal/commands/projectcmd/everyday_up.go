@@ -34,13 +34,17 @@ func commonUpFlags() []cli.Flag {
 
 // passedFlags returns hidden flags that take the place of those of the commands, apart from the taken ones.
 func passedFlags(taken []cli.Flag, commands ...*cli.Command) (flags []cli.Flag) {
-	taken = slices.Concat(taken, cli.ConnectionFlags(), []cli.Flag{cli.NoColorFlag()})
+	var takenNames []string // Names is too slow to call for each pair of flags
+	for _, f := range slices.Concat(taken, cli.ConnectionFlags(), []cli.Flag{cli.NoColorFlag()}) {
+		takenNames = append(takenNames, f.Names()...)
+	}
 	for _, command := range commands {
 		for _, f := range command.Flags {
 			names := f.Names()
-			if cli.FindFlag(slices.Concat(taken, flags), names[0]) != nil {
+			if slices.Contains(takenNames, names[0]) {
 				continue
 			}
+			takenNames = append(takenNames, names...)
 			if cli.TakesValue(f) {
 				flags = append(flags, &cli.StringSliceFlag{Name: names[0], Aliases: names[1:], KeepSpace: true, Hidden: true})
 			} else {

@@ -17,13 +17,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/text/lazy"
 	"github.com/cluster/cluster/server/api"
 )
 
 // maxImportFile is the size limit of a file for `var import`, in bytes.
 const maxImportFile = 16 << 20
 
-var iniSection = regexp.MustCompile(`^\[[\pL_][^]\n]*\]`)
+var iniSection = lazy.Regexp(`^\[[\pL_][^]\n]*\]`)
 
 // importSet is the result of parsing a file for `var import`.
 type importSet struct {
@@ -40,7 +41,7 @@ func parseImportFile(file []byte, path string) (importSet, error) {
 	switch {
 	case len(text) == 0:
 		return importSet{}, errors.New("the file is empty")
-	case iniSection.Match(text):
+	case iniSection().Match(text):
 		return importSet{}, errors.New("it starts with an INI section, which is not supported: convert the file to KEY=VALUE lines")
 	case text[0] == '[':
 		return parseConsul(text, path)
