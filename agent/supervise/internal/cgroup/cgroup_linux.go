@@ -304,15 +304,6 @@ func (m *Manager) Close() {
 	}
 }
 
-func (m *Manager) write(path, value string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|m.createFlag, 0o644)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(value)
-	return errors.Join(err, f.Close())
-}
-
 // ensureDir creates a directory, or verifies that the existing one is writable.
 func ensureDir(path string) error {
 	err := os.Mkdir(path, 0o755)

@@ -123,24 +123,28 @@ func (g *Group) MoveProcessesTo(to *Group) error {
 }
 
 // PIDs returns the processes of the cgroup and its descendants. A removed cgroup has none.
-func (g *Group) PIDs() ([]int, error) {
-	var all []int
-	err := filepath.WalkDir(g.ProcsDir(), func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return ignoreGone(err)
+func (g *Group) PIDs() ([]int, error) { return appendPIDs(nil, g.ProcsDir()) }
+
+func appendPIDs(pids []int, dir string) ([]int, error) {
+	if dir == "" {
+		return pids, nil
+	}
+	text, err := readControlFile(filepath.Join(dir, "cgroup.procs"))
+	if err = ignoreGone(err); err != nil {
+		return pids, err
+	}
+	for field := range strings.FieldsSeq(text) {
+		if pid, err := strconv.Atoi(field); err == nil {
+			pids = append(pids, pid)
 		}
-		if d.Name() != "cgroup.procs" {
-			return nil
+	}
+	children, err := childDirs(dir)
+	for _, child := range children {
+		if err == nil {
+			pids, err = appendPIDs(pids, child)
 		}
-		b, err := os.ReadFile(path)
-		for _, f := range strings.Fields(string(b)) {
-			if pid, err := strconv.Atoi(f); err == nil {
-				all = append(all, pid)
-			}
-		}
-		return ignoreGone(err)
-	})
-	return all, err
+	}
+	return pids, err
 }
 
 func ignoreGone(err error) error {
@@ -184,22 +188,16 @@ func (g *Group) Dirs() (all []string) {
 // removeDirTree removes a cgroup directory and its subdirectories. The kernel removes the control
 // files.
 func removeDirTree(dir string) error {
-	entries, err := os.ReadDir(dir)
+	children, err := childDirs(dir)
 	if err != nil {
-		return ignoreGone(err)
+		return err
 	}
-	for _, e := range entries {
-		if e.IsDir() {
-			if err := removeDirTree(filepath.Join(dir, e.Name())); err != nil {
-				return err
-			}
+	for _, child := range children {
+		if err := removeDirTree(child); err != nil {
+			return err
 		}
 	}
-	err = unix.Rmdir(dir)
-	if errors.Is(err, unix.ENOENT) {
-		return nil
-	}
-	return err
+	return ignoreGone(unix.Rmdir(dir))
 }
 
 // WasUsed reports whether the v2 cgroup has ever had a process, judging by its CPU time. A missing

@@ -1,10 +1,7 @@
 package cgroup
 
 import (
-	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"time"
 )
 
@@ -77,26 +74,4 @@ func (g *Group) OOMKills() int64 {
 		return ReadTable(dir, "memory.oom_control")["oom_kill"]
 	}
 	return ReadTable(g.UnifiedDir(), "memory.events")["oom_kill"]
-}
-
-func readNumber(path string) int64 {
-	b, _ := os.ReadFile(path)
-	n, _ := strconv.ParseInt(strings.TrimSpace(string(b)), 10, 64)
-	return n
-}
-
-// ReadTable parses a file of "name number" lines. A missing file or an empty dir gives an empty
-// table.
-func ReadTable(dir, file string) map[string]int64 {
-	table := map[string]int64{}
-	if dir == "" {
-		return table
-	}
-	b, _ := os.ReadFile(filepath.Join(dir, file))
-	for line := range strings.Lines(string(b)) {
-		if name, value, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
-			table[name], _ = strconv.ParseInt(value, 10, 64)
-		}
-	}
-	return table
 }
