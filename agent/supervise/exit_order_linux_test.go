@@ -13,7 +13,7 @@ import (
 // The test races the exit, so it needs many rounds.
 func TestTaskCanBeForgottenOnceItsExitIsListed(t *testing.T) {
 	s := &supervisor{log: slog.New(slog.DiscardHandler), ctx: t.Context(), tasks: map[string]*task{},
-		journal: journal{testhost.MemoryDir(t)}, syncSlots: make(chan struct{}, 1)}
+		journal: journal{testhost.MemoryDir(t)}}
 	for range 300 {
 		exiting := newTask(taskRecord{Spec: Spec{ID: "task"}, PID: 1})
 		close(exiting.started)

@@ -47,8 +47,8 @@ func (r *taskRecord) status() Status {
 	return s
 }
 
-// journal is a directory with one file per task. Records survive a supervisor crash. Only final
-// records are synced, because a reboot ends all tasks anyway.
+// journal is a directory with one file per task. Records survive a supervisor crash. They are
+// not synced: a reboot ends all tasks, and the agent then relies on its own journal.
 type journal struct{ dir string }
 
 func (j journal) path(id string) string { return filepath.Join(j.dir, fileName(id)+".json") }
@@ -59,11 +59,7 @@ func (j journal) write(r *taskRecord) error {
 	if err != nil {
 		return fmt.Errorf("record task %q: %w", r.Spec.ID, err)
 	}
-	durability := atomicfile.NoSync
-	if r.Final {
-		durability = atomicfile.SyncAll
-	}
-	if err := atomicfile.Write(j.path(r.Spec.ID), b, durability); err != nil {
+	if err := atomicfile.Write(j.path(r.Spec.ID), b, atomicfile.NoSync); err != nil {
 		return fmt.Errorf("record task %q: %w", r.Spec.ID, err)
 	}
 	return nil

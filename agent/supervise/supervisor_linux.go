@@ -45,24 +45,23 @@ const (
 
 // supervisor is the state of Run. Only the goroutine of loop uses agent and the fields next to it.
 type supervisor struct {
-	config    Config
-	log       *slog.Logger
-	ctx       context.Context // canceled when Run returns
-	cancel    context.CancelFunc
-	group     sync.WaitGroup // the goroutines of goTracked
-	lock      *os.File
-	bootID    string
-	pipeDir   string
-	cgroups   *cgroup.Manager
-	mode      Mode
-	journal   journal
-	reaper    *reaper
-	pump      *logpump.Pump
-	syncSlots chan struct{}
-	holder    fdHolder
-	fence     *fence
-	watchdog  *watchdog
-	listener  *net.UnixListener // for agents; nil unless standalone
+	config   Config
+	log      *slog.Logger
+	ctx      context.Context // canceled when Run returns
+	cancel   context.CancelFunc
+	group    sync.WaitGroup // the goroutines of goTracked
+	lock     *os.File
+	bootID   string
+	pipeDir  string
+	cgroups  *cgroup.Manager
+	mode     Mode
+	journal  journal
+	reaper   *reaper
+	pump     *logpump.Pump
+	holder   fdHolder
+	fence    *fence
+	watchdog *watchdog
+	listener *net.UnixListener // for agents; nil unless standalone
 
 	noDeviceFilter sync.Once // logs that the host has none
 
@@ -136,7 +135,6 @@ func newSupervisor(c Config) (s *supervisor, err error) {
 		bootID:        c.BootID,
 		pipeDir:       filepath.Join(c.Dir, "pipes"),
 		journal:       journal{dir: filepath.Join(c.Dir, "tasks")},
-		syncSlots:     make(chan struct{}, 8),
 		tasks:         map[string]*task{},
 		lastExec:      uint64(boottime().Microseconds()),
 		agentExits:    make(chan Exit, 1),

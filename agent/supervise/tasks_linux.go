@@ -442,10 +442,7 @@ func (s *supervisor) finalizeExit(t *task, e Exit) {
 	s.mu.Unlock()
 	r.Exit, r.Final = &e, true
 	t.exitStep(exitDiskTimeout, func() {
-		s.syncSlots <- struct{}{} // each sync blocks a thread, so limit them
-		err := s.journal.write(&r)
-		<-s.syncSlots
-		if err != nil {
+		if err := s.journal.write(&r); err != nil {
 			s.log.Error("task exit was reported, but cannot be recorded", "task", r.Spec.ID, "err", err)
 		}
 	})
