@@ -37,9 +37,17 @@ func (p *process) runHealthChecks(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		replaced := p.table.Load().replaced
+		checked := p.checkedBackends()
+		if len(checked) == 0 { // only a new configuration can add one
+			select {
+			case <-replaced:
+			case <-ctx.Done():
+			}
+		}
 		next := map[*backend]time.Time{}
 		now := time.Now()
-		for e, s := range p.checkedBackends() {
+		for e, s := range checked {
 			if next[e] = due[e]; now.Before(due[e]) {
 				continue
 			}

@@ -3,8 +3,10 @@ package ingress
 import (
 	"fmt"
 	"net/http"
+	"net/netip"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster/route"
@@ -47,4 +49,22 @@ func TestUnhealthyBackendIsSkipped(t *testing.T) {
 	for text := ""; text != "sick"; {
 		_, text = w.get("http://shop.example.org/")
 	}
+}
+
+func TestHealthCheckStartsInAnIdleProxy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, err := newProcess(Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go p.runHealthChecks(t.Context())
+		time.Sleep(time.Minute)
+		s := serviceOf(route.Endpoint{Address: netip.MustParseAddrPort("127.0.0.1:1")})
+		s.Health = &route.Health{Scheme: "none", Interval: time.Second, Timeout: time.Second} // it fails without a connection
+		p.applyConfig(RoutingConfig{Table: route.Table{Services: map[string]route.Service{"shop": s}}})
+		time.Sleep(2 * healthCheckTick)
+		if synctest.Wait(); !p.pools["shop"].current.Load().backends[0].unhealthy.Load() {
+			t.Error("the backend was not checked")
+		}
+	})
 }
