@@ -3,12 +3,13 @@
 package dns
 
 import (
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/cluster/cluster/agent/internal/hostaddr"
 )
 
 // hostInfo caches the host's addresses and internal networks. The zero value loads them on first
@@ -67,24 +68,16 @@ func (h *hostInfo) isLocalClient(a netip.Addr) bool {
 // readHostAddrs reads the addresses of all interfaces.
 func readHostAddrs() *hostAddrs {
 	addrs := &hostAddrs{at: time.Now(), own: map[netip.Addr]bool{}}
-	interfaces, err := net.Interfaces()
+	prefixes, err := hostaddr.ByInterface()
 	if err != nil {
 		return addrs
 	}
 	all, _ := listLinks() // on failure, only the host itself counts as local
 	inside := internalBridges(all)
-	for _, i := range interfaces {
-		all, err := i.Addrs()
-		if err != nil {
-			continue
-		}
-		for _, one := range all {
-			prefix, err := netip.ParsePrefix(one.String())
-			if err != nil {
-				continue
-			}
-			addrs.own[prefix.Addr().Unmap()] = true
-			if inside[i.Index] && !prefix.Addr().IsLinkLocalUnicast() {
+	for index, own := range prefixes {
+		for _, prefix := range own {
+			addrs.own[prefix.Addr()] = true
+			if inside[index] && !prefix.Addr().IsLinkLocalUnicast() {
 				addrs.networks = append(addrs.networks, prefix.Masked())
 			}
 		}

@@ -6,12 +6,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/hostaddr"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
@@ -188,12 +190,14 @@ func IsOnLink(address netip.Addr) bool {
 }
 
 // HostAddrs returns the addresses of the host's interfaces, or nil on error.
-func HostAddrs() []netip.Addr {
-	all, err := net.InterfaceAddrs()
-	if err != nil {
-		return nil
+func HostAddrs() (all []netip.Addr) {
+	prefixes, _ := hostaddr.ByInterface()
+	for _, index := range slices.Sorted(maps.Keys(prefixes)) {
+		for _, prefix := range prefixes[index] {
+			all = append(all, prefix.Addr())
+		}
 	}
-	return toAddrs(all)
+	return all
 }
 
 // toAddrs strips the prefix lengths from interface addresses.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/agent/internal/hostaddr"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lists"
 )
@@ -25,15 +26,11 @@ func interfaceAddrs(interfaces []net.Interface) []interfaceAddr {
 	if interfaces == nil {
 		interfaces, _ = net.Interfaces()
 	}
+	prefixes, _ := hostaddr.ByInterface()
 	for _, one := range interfaces {
-		addrs, _ := one.Addrs()
-		for _, a := range addrs {
-			prefix, ok := a.(*net.IPNet)
-			if !ok || one.Flags&net.FlagUp == 0 {
-				continue
-			}
-			if address, _ := netip.AddrFromSlice(prefix.IP); !address.Unmap().IsLinkLocalUnicast() {
-				all = append(all, interfaceAddr{one.Name, address.Unmap()})
+		for _, prefix := range prefixes[one.Index] {
+			if one.Flags&net.FlagUp != 0 && !prefix.Addr().IsLinkLocalUnicast() {
+				all = append(all, interfaceAddr{one.Name, prefix.Addr()})
 			}
 		}
 	}
