@@ -66,6 +66,7 @@ type allocRunner struct {
 	saveAt           int64                // when to retry the write
 	saving           chan error           // delivers the result of the write in flight; nil without one
 	saveNext         durability           // of the changes since that write began
+	syncAt           int64                // when to sync the record; 0 unless persistSoon is pending
 	force            forceState
 	healthAt         int64
 	clockReadAt      time.Time // see followClock
@@ -82,15 +83,6 @@ type allocRunner struct {
 	mu           sync.Mutex
 	checkResults map[string]cluster.CheckStatus // of active checks and probes, by ID; guarded by mu
 }
-
-// durability is how a change of the record is persisted.
-type durability uint8
-
-const (
-	persistNone  durability = iota // not written; it may be lost
-	persistWrite                   // survives a crash of this process
-	persistSync                    // survives a host crash
-)
 
 func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 	run := &allocRunner{
@@ -194,7 +186,7 @@ func (r *allocRunner) followClock() {
 	for i := range r.ops {
 		r.ops[i].RetryAt, r.ops[i].WatchAt = min(r.ops[i].RetryAt, wall), min(r.ops[i].WatchAt, wall)
 	}
-	r.saveAt, r.force.retryAt = min(r.saveAt, wall), min(r.force.retryAt, wall)
+	r.saveAt, r.syncAt, r.force.retryAt = min(r.saveAt, wall), min(r.syncAt, wall), min(r.force.retryAt, wall)
 	r.setRecord(r.rec.withClockStep(step, wall), persistWrite)
 }
 
@@ -236,7 +228,7 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 	for ctx.Err() == nil {
 		r.followClock()
 		forceAt := earlier(r.syncForcedStop(ctx), r.limitGrace())
-		if r.saveErr != nil && r.saving == nil && r.saveAt <= now() {
+		if r.saveErr != nil && r.saving == nil && r.saveAt <= now() || r.syncAt != 0 && r.syncAt <= now() {
 			r.save(persistSync)
 		}
 		timed, nextChange := r.rec.applyTimeLimits(r.now(), r.node.config.Clock.IsBehind())
@@ -265,7 +257,7 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 			reason := "starts once the allocations that it preempted have stopped"
 			r.setRecord(r.rec.withPendingEvent(cluster.EventDriver, reason, now()), persistNone)
 		}
-		until := earlier(earlier(s.Until, r.healthAt), earlier(nextChange, forceAt))
+		until := earlier(earlier(s.Until, r.healthAt), earlier(earlier(nextChange, forceAt), r.syncAt))
 		if r.saveErr != nil && r.saving == nil {
 			until = earlier(until, r.saveAt)
 		}
@@ -301,12 +293,10 @@ func (r *allocRunner) setRecord(rec allocRecord, keep durability) {
 	if sameRecord(rec, r.rec) {
 		return
 	}
+	keep = max(keep, finalDurability(r.rec, rec))
 	r.rec = rec
 	r.state.Store(&rec)
 	r.node.notifyEndpoints()
-	if rec.isDone() {
-		keep = persistSync
-	}
 	if keep != persistNone {
 		r.save(keep)
 	}
@@ -485,23 +475,24 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			err = ready.redactor.Err(err)
 		}
 	}, func() {
+		next := r.rec
 		if rec.Network != nil {
-			r.setRecord(r.node.withNetworkChecked(r.rec.withNetwork(*rec.Network), rec.Alloc), persistWrite) // the job may have changed meanwhile
+			next = r.node.withNetworkChecked(next.withNetwork(*rec.Network), rec.Alloc) // the job may have changed meanwhile
 		}
 		if prepareOnly && (err == nil || kind == cluster.EventSetupFailure && rec.dependsOnPrestart(i)) {
-			r.setRecord(r.rec.withPrepared(i, now()), persistWrite)
+			r.setRecord(next.withPrepared(i, now()), persistWrite)
 			return
 		}
 		if err == nil {
 			r.rendered[rec.Tasks[i].Name] = ready.rendered
-			r.setRecord(r.rec.withStarted(i, r.now()).withJoinersRestarted(r.node.networkOwners(r.rec), i, r.now()), persistSync)
+			r.setRecord(next.withStarted(i, r.now()).withJoinersRestarted(r.node.networkOwners(next), i, r.now()), startDurability(next))
 			r.node.notifyTaskStarted()
 			return
 		}
 		r.node.counters.driver.Add(1)
 		r.log.Warn("cannot start task", "task", rec.Tasks[i].Name, "err", err)
 		failure := cluster.EventDetails{Message: err.Error(), Cause: causeOf(err)}
-		r.setRecord(r.rec.withStartFailure(i, kind, failure, errors.Is(err, driver.ErrInvalid), r.stepInput()), persistSync)
+		r.setRecord(next.withStartFailure(i, kind, failure, errors.Is(err, driver.ErrInvalid), r.stepInput()), persistSync)
 	})
 }
 

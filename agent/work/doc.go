@@ -9,7 +9,7 @@
 //
 // A start attempt is journaled before the task starts, and an observed exit before it is acted on.
 // An agent that is killed at any point can therefore continue from the journal. Successful starts
-// and exits are also synced, so they survive a host crash. An attempt may not be, so after a reboot
-// one more attempt than recorded is destroyed and skipped. Tasks that ran before a reboot start
-// again, which does not count as a failure.
+// and exits are also synced, so they survive a host crash; the start of a batch task after syncDelay.
+// An attempt may not be, so after a reboot one more attempt than recorded is destroyed and skipped.
+// Tasks that ran before a reboot start again, which does not count as a failure.
 package work

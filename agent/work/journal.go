@@ -108,7 +108,7 @@ func (j *journal) recordBoot(boot string) error {
 	if last, err := os.ReadFile(j.bootPath()); err == nil && string(last) == boot {
 		return nil
 	}
-	return atomicfile.Write(j.bootPath(), []byte(boot), j.durability(true))
+	return atomicfile.Write(j.bootPath(), []byte(boot), j.durability(persistSync))
 }
 
 var errNewerVersion = errors.New("it was written by a newer version: use that version")
@@ -140,19 +140,20 @@ func decodeRecord(text []byte) (allocRecord, error) {
 }
 
 // save atomically replaces the allocation's file.
-func (j *journal) save(r allocRecord, sync bool) error {
+func (j *journal) save(r allocRecord, keep durability) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return fmt.Errorf("write journal: %w", err)
 	}
 	path := j.path(r.Alloc.ID)
-	if err := j.before("save " + path); err != nil {
+	what := fmt.Sprintf("save %s with durability %d", path, keep)
+	if err := j.before(what); err != nil {
 		return err
 	}
-	if err := atomicfile.Write(path, text, j.durability(sync)); err != nil {
+	if err := atomicfile.Write(path, text, j.durability(keep)); err != nil {
 		return fmt.Errorf("write journal: %w", err)
 	}
-	j.after("save " + path)
+	j.after(what)
 	return nil
 }
 
@@ -162,7 +163,7 @@ func (j *journal) probeWrite() error {
 	if err := j.before("try " + path); err != nil {
 		return err
 	}
-	if err := atomicfile.Write(path, make([]byte, 64<<10), j.durability(true)); err != nil {
+	if err := atomicfile.Write(path, make([]byte, 64<<10), j.durability(persistSync)); err != nil {
 		return fmt.Errorf("write journal: %w", err)
 	}
 	if err := os.Remove(path); err != nil {
@@ -185,9 +186,12 @@ func (j *journal) remove(id cluster.ID) error {
 
 func (j *journal) path(id cluster.ID) string { return filepath.Join(j.dir, id.String()+".json") }
 
-func (j *journal) durability(sync bool) atomicfile.Durability {
-	if sync && !j.noSync {
-		return atomicfile.SyncAll
+func (j *journal) durability(keep durability) atomicfile.Durability {
+	switch {
+	case j.noSync || keep < persistIntact:
+		return atomicfile.NoSync
+	case keep == persistIntact:
+		return atomicfile.SyncFile
 	}
-	return atomicfile.NoSync
+	return atomicfile.SyncAll
 }

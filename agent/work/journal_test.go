@@ -27,8 +27,8 @@ func TestJournalRoundTrip(t *testing.T) {
 	}, "web", "side")
 	r := newAllocRecord(a, false, "boot", 5).withNewAttempt(0, 6).withStarted(0, 7).withShutdown(0, reasonStop, 9, 8).withDerivedState(8)
 	r = r.withExit(0, driver.Exit{Code: 1, Signal: 2, OOMKilled: true, Message: "m"}, stepInput{Now: 10}).withCheckResult("c", cluster.CheckSuccess)
-	for _, sync := range []bool{false, true} {
-		if err := j.save(r, sync); err != nil {
+	for _, keep := range []durability{persistWrite, persistIntact, persistSync} {
+		if err := j.save(r, keep); err != nil {
 			t.Fatal(err)
 		}
 		got, problems, err := j.load(false)
@@ -60,7 +60,7 @@ func TestCorruptJournalIsRenamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	good := newAllocRecord(testAlloc(1, cluster.JobTypeService, nil, "web"), false, "boot", 5)
-	if err := j.save(good, false); err != nil {
+	if err := j.save(good, persistWrite); err != nil {
 		t.Fatal(err)
 	}
 	text, _ := os.ReadFile(j.path(good.Alloc.ID))

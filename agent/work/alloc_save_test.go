@@ -1,0 +1,57 @@
+package work
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// journalWrites returns the durability of each write of a record so far.
+func (ta *testAgent) journalWrites() string {
+	ta.pmu.Lock()
+	defer ta.pmu.Unlock()
+	names := map[durability]string{persistWrite: "write", persistSoon: "write", persistIntact: "intact", persistSync: "sync"}
+	var writes []string
+	for _, point := range ta.points {
+		if strings.HasPrefix(point, "after save ") {
+			writes = append(writes, names[durability(point[len(point)-1]-'0')])
+		}
+	}
+	return strings.Join(writes, " ")
+}
+
+func TestWhichChangesAreSynced(t *testing.T) {
+	for name, c := range map[string]struct {
+		jobType           string
+		runFor, stopAgent time.Duration
+		want              string
+	}{
+		"a service's start":              {cluster.JobTypeService, 0, time.Minute, "write sync"},
+		"only a short batch's exit":      {cluster.JobTypeBatch, syncDelay / 2, time.Minute, "write write sync intact"},
+		"a long batch's start":           {cluster.JobTypeBatch, 2 * syncDelay, time.Minute, "write write sync sync intact"},
+		"a start before the agent exits": {cluster.JobTypeBatch, 0, syncDelay / 2, "write write sync"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newTestEnv(t)
+				w.scripts["main"] = func(int) taskScript { return taskScript{runFor: c.runFor} }
+				n := w.start(0)
+				w.putAlloc(testAlloc(1, c.jobType, func(j *cluster.Job) { j.TaskGroups[0].Migrate = nil }, "main"), nil)
+				sleep(c.stopAgent)
+				if n.stop(); n.journalWrites() != c.want {
+					t.Errorf("writes = %s, want %s", n.journalWrites(), c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestResultOfAllocationThatNeverRanIsSynced(t *testing.T) {
+	pending := newAllocRecord(testAlloc(1, cluster.JobTypeService, nil, "main"), true, "boot", 1).withDerivedState(1)
+	if got := finalDurability(pending, pending.withFinished(0, 2).withDerivedState(2)); got != persistSync {
+		t.Errorf("durability = %d, want %d", got, persistSync)
+	}
+}
