@@ -51,6 +51,10 @@ func (g *Gossip) Overloaded() bool {
 	return g.alive.Load() > smallCluster && g.transport.load.pace() == maxPace
 }
 
+// Extension returns how much longer than usual this node waits for responses because of overload, in a cluster
+// of any size. It is 0 on a healthy node.
+func (g *Gossip) Extension() time.Duration { return g.transport.load.extension() }
+
 // cpuTimes returns the process's CPU times where they matter. On a simulated network, they do not.
 func (g *Gossip) cpuTimes() cpuTimes {
 	if g.config.Transport != nil || g.alive.Load() <= smallCluster {

@@ -40,7 +40,8 @@ type Dialer struct {
 	address      func(cluster.ID) (string, bool)
 	dial         func(ctx context.Context, network, address string) (net.Conn, error)
 	relayServers func(cluster.ID) []cluster.ID
-	clusterSize  func() int // may be nil
+	clusterSize  func() int           // may be nil
+	overload     func() time.Duration // may be nil
 	reverse      reverseConns
 	backoff      handshakeBackoff
 	http         *http.Transport
@@ -58,11 +59,13 @@ type DialerConfig struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// ClusterSize returns the approximate number of nodes. nil means a small cluster.
 	ClusterSize func() int
+	// Overload returns how much longer than usual this node needs because it is short of CPU. nil means 0.
+	Overload func() time.Duration
 }
 
 // NewDialer returns a Dialer. It opens no connections.
 func NewDialer(c DialerConfig) *Dialer {
-	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, relayServers: c.Through, clusterSize: c.ClusterSize}
+	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, relayServers: c.Through, clusterSize: c.ClusterSize, overload: c.Overload}
 	if d.dial == nil {
 		d.dial = (&net.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive, Control: setUserTimeout}).DialContext
 	}
@@ -96,7 +99,8 @@ func (d *Dialer) size() int {
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 3}
 
 // DialNode connects to the node's port 4647 and verifies the node's identity. A node behind NAT is
-// reached through one of its reverse connections, to this node or to a server.
+// reached through one of its reverse connections, to this node or to a server. A TLS handshake can
+// outlast the deadline of ctx by [DialerConfig.Overload].
 func (d *Dialer) DialNode(ctx context.Context, id cluster.ID, protocol string) (net.Conn, error) {
 	conn, err := d.dialNode(ctx, id, protocol)
 	if err != nil {
@@ -193,6 +197,10 @@ func (d *Dialer) connect(ctx context.Context, address, protocol string, report f
 	raw, err := d.dial(ctx, "tcp", address)
 	if err != nil {
 		return Conn{}, err
+	}
+	if ctx.Value(withoutBackoff{}) == nil {
+		ctx, cancel = withLaterDeadline(ctx, d.extension())
+		defer cancel()
 	}
 	conn, err := d.handshake(ctx, raw, protocol)
 	report(err)

@@ -25,7 +25,8 @@ const (
 
 var errOverloaded = errors.New("it accepted a connection just now but did not complete the TLS handshake, so it may be overloaded")
 
-// withoutBackoff is the context key of a dial that must not be held back, because it decides whether a node is down.
+// withoutBackoff is the context key of a dial that must be neither held back nor extended, because it
+// decides whether a node is down.
 type withoutBackoff struct{}
 
 // handshakeBackoff holds back dials to nodes that accept connections but do not serve them. The zero value holds
@@ -71,4 +72,28 @@ func (b *handshakeBackoff) record(id cluster.ID, err error, size int, now time.T
 		pause := handshakePause(state.failures+1, size)
 		b.nodes[id] = backoffState{state.failures + 1, now.Add(pause - rand.N(pause/2+1))}
 	}
+}
+
+// extension returns the additional time for a handshake. A node that is short of CPU would otherwise give up each
+// one before it is done and start another, and so stay short of CPU, and down, indefinitely.
+func (d *Dialer) extension() time.Duration {
+	if d.overload == nil {
+		return 0
+	}
+	return d.overload()
+}
+
+// withLaterDeadline returns a context that ends that much later than the deadline of ctx, or when ctx is canceled.
+func withLaterDeadline(ctx context.Context, later time.Duration) (context.Context, context.CancelFunc) {
+	deadline, ok := ctx.Deadline()
+	if !ok || later == 0 {
+		return context.WithCancel(ctx)
+	}
+	extended, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline.Add(later))
+	stop := context.AfterFunc(ctx, func() {
+		if errors.Is(ctx.Err(), context.Canceled) {
+			cancel()
+		}
+	})
+	return extended, func() { stop(); cancel() }
 }

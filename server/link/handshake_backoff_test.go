@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
@@ -83,6 +84,44 @@ func TestDialsToAnOverloadedNodeBackOff(t *testing.T) {
 			if _, err := d.DialNode(t.Context(), otherID, c.protocol); errors.Is(err, errOverloaded) {
 				t.Errorf("%s: still held back after the pause", name)
 			}
+		})
+	}
+}
+
+func TestOverloadedNodeCompletesASlowHandshake(t *testing.T) {
+	const handshakeTime = 4 * time.Second // more than any of the timeouts
+	for overload, want := range map[time.Duration]bool{0: false, handshakeTime: true} {
+		synctest.Test(t, func(t *testing.T) {
+			ca := newTestCA(t)
+			dial := func(context.Context, string, string) (net.Conn, error) {
+				near, far := net.Pipe()
+				go func() {
+					defer far.Close()
+					time.Sleep(handshakeTime)
+					serveHeartbeatConn(t.Context(), tls.Server(far, ca.config(otherID, pki.RoleServer, ProtocolBeat, ProtocolHTTP1)), nodeID,
+						func(context.Context, cluster.ID, bool) (HeartbeatReply, error) { return HeartbeatReply{}, nil })
+				}()
+				return near, nil
+			}
+			dialer := NewDialer(DialerConfig{Identity: ca.identity(nodeID, pki.RoleClient), Dial: dial,
+				Address: func(cluster.ID) (string, bool) { return "server:4647", true }, Overload: func() time.Duration { return overload }})
+			heartbeats := dialer.HeartbeatClient(otherID)
+			if _, err := heartbeats.Beat(t.Context(), false); (err == nil) != want {
+				t.Errorf("overload of %v: heartbeat error = %v", overload, err)
+			}
+			heartbeats.Close()
+			if first, failures := dialer.FirstReachable(t.Context(), []cluster.ID{otherID}); (first == otherID) != want {
+				t.Errorf("overload of %v: failures = %v", overload, failures)
+			}
+			if dialer.Probe(t.Context(), otherID) {
+				t.Errorf("overload of %v: the probe of a node's failure was extended", overload)
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(time.Second, cancel)
+			if _, err := dialer.DialNode(ctx, otherID, ProtocolBeat); err == nil {
+				t.Errorf("overload of %v: a canceled dial succeeded", overload)
+			}
+			time.Sleep(handshakeTime + heartbeatIdleTimeout) // until the servers have returned
 		})
 	}
 }

@@ -212,14 +212,15 @@ func (c *HeartbeatClient) Beat(ctx context.Context, relay bool) (HeartbeatReply,
 }
 
 func (c *HeartbeatClient) roundTrip(ctx context.Context, op byte) (HeartbeatReply, error) {
+	deadline, _ := ctx.Deadline()
 	if c.conn == nil {
+		deadline = deadline.Add(c.dialer.extension()) // as for the handshake
 		conn, err := c.dialer.DialNode(ctx, c.server, ProtocolBeat)
 		if err != nil {
 			return HeartbeatReply{}, err
 		}
 		c.conn = conn
 	}
-	deadline, _ := ctx.Deadline()
 	c.conn.SetDeadline(deadline)
 	buf := []byte{op}
 	if _, err := c.conn.Write(buf); err != nil {

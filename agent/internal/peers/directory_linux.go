@@ -47,7 +47,8 @@ type Directory struct {
 	removed        func(cluster.ID) bool // may be nil
 	logger         *slog.Logger
 	current        atomic.Pointer[snapshot]
-	decoded        map[cluster.ID]decodedRecord // used only by Run
+	source         atomic.Pointer[gossip.Gossip] // nil before Run
+	decoded        map[cluster.ID]decodedRecord  // used only by Run
 	cache          diskio.Cache
 	saved          map[cluster.ID]savedPeer // what is on disk; used only by Run
 	initial        map[cluster.ID]savedPeer // what was on disk at the start; immutable after Seed
@@ -234,8 +235,17 @@ func (d *Directory) Peers() []string {
 	return all
 }
 
+// Overload returns [gossip.Gossip.Extension], or 0 before Run.
+func (d *Directory) Overload() time.Duration {
+	if g := d.source.Load(); g != nil {
+		return g.Extension()
+	}
+	return 0
+}
+
 // Run updates the directory from g until ctx is done.
 func (d *Directory) Run(ctx context.Context, g *gossip.Gossip) error {
+	d.source.Store(g)
 	version, spent := uint64(0), time.Time{}
 	for {
 		view, err := g.Wait(ctx, version)
