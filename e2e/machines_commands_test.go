@@ -58,6 +58,7 @@ var machineActions = map[string]struct {
 	"background": {4, (*multiHostEnv).background},
 	"await":      {1, (*multiHostEnv).await},
 	"sighup":     {1, (*multiHostEnv).sighup},
+	"limit":      {3, (*multiHostEnv).limit},
 	"engine":     {1, (*multiHostEnv).engine},
 	"nonftables": {1, (*multiHostEnv).noNftables},
 	"image":      {1, (*multiHostEnv).image},
@@ -268,6 +269,15 @@ func (e *multiHostEnv) delay(args []string) error {
 		n.Delay(d)
 	}
 	return err
+}
+
+func (e *multiHostEnv) limit(args []string) error {
+	percent, percentErr := strconv.Atoi(args[1])
+	megabytes, megabytesErr := strconv.Atoi(args[2])
+	if err := errors.Join(percentErr, megabytesErr); err != nil {
+		return err
+	}
+	return e.node(args[0]).Limit(percent, megabytes)
 }
 
 func (e *multiHostEnv) mtu(args []string) error {

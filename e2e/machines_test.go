@@ -50,6 +50,7 @@ var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long partit
 //	terminate NODE…             sends SIGTERM to the supervisors and waits for them
 //	sighup NODE                 upgrades the node to the binary that is now on disk
 //	suspend NODE, resume NODE   pauses and resumes a host like a virtual machine
+//	limit NODE PERCENT MB       limits a running node to a part of one core, and to that much memory
 //	readdress NODE…             gives the hosts new addresses, whether on or off
 //	inherit A B                 gives A the addresses of B, and B new ones
 //	cut NODE…                   partitions the hosts from all others

@@ -3,8 +3,11 @@ package fleet
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"syscall"
 )
 
@@ -41,4 +44,31 @@ func thawCgroups(dir string) {
 	for _, task := range TaskCgroups(dir) {
 		_ = os.WriteFile(filepath.Join(task, "freezer.state"), []byte("THAWED"), 0) // other hierarchies lack it
 	}
+}
+
+// Limit restricts the running agent, its supervisor and its tasks to a percentage of one core, and to
+// that much memory, until the supervisor exits.
+func (n *Node) Limit(cpuPercent, memoryMB int) error {
+	quota, memory := strconv.Itoa(cpuPercent*1000), strconv.Itoa(memoryMB<<20) // of the default period of 100 ms
+	supervisor, _, ok := n.current()
+	if !ok {
+		return fmt.Errorf("limit node %s: not running", n.Name)
+	}
+	applied := 0
+	for _, group := range supervisorCgroups(filepath.Join(n.Data(), "supervisor")) {
+		for file, value := range map[string]string{"cpu.max": quota, "cpu.cfs_quota_us": quota, "memory.max": memory, "memory.limit_in_bytes": memory} {
+			if _, err := os.Stat(filepath.Join(group, file)); err != nil {
+				continue
+			}
+			err := os.WriteFile(filepath.Join(group, "agent", "cgroup.procs"), []byte(strconv.Itoa(supervisor)), 0)
+			if err = errors.Join(err, os.WriteFile(filepath.Join(group, file), []byte(value), 0)); err != nil {
+				return fmt.Errorf("limit node %s: %w", n.Name, err)
+			}
+			applied++
+		}
+	}
+	if applied < 2 {
+		return fmt.Errorf("limit node %s: its cgroups lack the cpu or the memory controller", n.Name)
+	}
+	return nil
 }
