@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -17,8 +18,9 @@ import (
 // readPassword reads a line from the terminal without echo. It restores the terminal even if the
 // command is interrupted.
 func (c *Context) readPassword(at *os.File) ([]byte, error) {
-	before, err := term.GetState(int(at.Fd()))
-	if err != nil {
+	fd := int(at.Fd()) // the reading goroutine can outlive the file
+	before, err := term.GetState(fd)
+	if err = cmp.Or(err, c.Ctx().Err()); err != nil {
 		return nil, err
 	}
 	type line struct {
@@ -27,14 +29,14 @@ func (c *Context) readPassword(at *os.File) ([]byte, error) {
 	}
 	read := make(chan line, 1)
 	go func() {
-		text, err := term.ReadPassword(int(at.Fd()))
+		text, err := term.ReadPassword(fd)
 		read <- line{text, err}
 	}()
 	select {
 	case got := <-read:
 		return got.text, got.err
 	case <-c.Ctx().Done():
-		_ = term.Restore(int(at.Fd()), before) // best effort: the command is exiting
+		_ = term.Restore(fd, before) // best effort: the command is exiting
 		return nil, c.Ctx().Err()
 	}
 }
