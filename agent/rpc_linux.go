@@ -48,7 +48,7 @@ func (a *agent) openRPC(original *config.Agent, hasTemplates bool) (err error) {
 	a.rpcPort = link.NewMux(link.PortConfig{Listener: listener, Identity: a.identity, Logger: a.logger, Removed: a.trust.IsRemoved,
 		MayRaft: func(id cluster.ID) bool { return a.server != nil && a.server.MayRaft(id) }})
 	a.dialer = link.NewDialer(link.DialerConfig{Identity: a.identity, Address: a.directory.Address, Through: a.directory.Relays, Dial: a.dial,
-		ClusterSize: func() int { return len(a.directory.Members()) }, Overload: a.directory.Overload})
+		ClusterSize: func() int { return len(a.directory.Members()) }, Extension: a.directory.Extension})
 	a.transport = a.dialer.Transport()
 	return nil
 }

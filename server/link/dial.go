@@ -41,7 +41,7 @@ type Dialer struct {
 	dial         func(ctx context.Context, network, address string) (net.Conn, error)
 	relayServers func(cluster.ID) []cluster.ID
 	clusterSize  func() int           // may be nil
-	overload     func() time.Duration // may be nil
+	extend       func() time.Duration // may be nil
 	reverse      reverseConns
 	backoff      handshakeBackoff
 	http         *http.Transport
@@ -59,13 +59,13 @@ type DialerConfig struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// ClusterSize returns the approximate number of nodes. nil means a small cluster.
 	ClusterSize func() int
-	// Overload returns how much longer than usual this node needs because it is short of CPU. nil means 0.
-	Overload func() time.Duration
+	// Extension returns how much longer than usual this node needs because it is short of CPU. nil means 0.
+	Extension func() time.Duration
 }
 
 // NewDialer returns a Dialer. It opens no connections.
 func NewDialer(c DialerConfig) *Dialer {
-	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, relayServers: c.Through, clusterSize: c.ClusterSize, overload: c.Overload}
+	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, relayServers: c.Through, clusterSize: c.ClusterSize, extend: c.Extension}
 	if d.dial == nil {
 		d.dial = (&net.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive, Control: setUserTimeout}).DialContext
 	}
@@ -100,7 +100,7 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 3 * time.Second, Interva
 
 // DialNode connects to the node's port 4647 and verifies the node's identity. A node behind NAT is
 // reached through one of its reverse connections, to this node or to a server. A TLS handshake can
-// outlast the deadline of ctx by [DialerConfig.Overload].
+// outlast the deadline of ctx by [DialerConfig.Extension].
 func (d *Dialer) DialNode(ctx context.Context, id cluster.ID, protocol string) (net.Conn, error) {
 	conn, err := d.dialNode(ctx, id, protocol)
 	if err != nil {
@@ -170,7 +170,7 @@ func (d *Dialer) dialDirect(ctx context.Context, id cluster.ID, protocol string)
 	if !known {
 		return Conn{}, errors.New("its address is unknown")
 	}
-	if protocol != ProtocolRaft && ctx.Value(withoutBackoff{}) == nil && d.backoff.holds(id, time.Now()) {
+	if protocol != ProtocolRaft && ctx.Value(failureProbe{}) == nil && d.backoff.holds(id, time.Now()) {
 		return Conn{}, errOverloaded
 	}
 	return d.connect(ctx, address, protocol, func(err error) { d.backoff.record(id, err, d.size(), time.Now()) })
@@ -198,7 +198,7 @@ func (d *Dialer) connect(ctx context.Context, address, protocol string, report f
 	if err != nil {
 		return Conn{}, err
 	}
-	if ctx.Value(withoutBackoff{}) == nil {
+	if ctx.Value(failureProbe{}) == nil {
 		ctx, cancel = withLaterDeadline(ctx, d.extension())
 		defer cancel()
 	}

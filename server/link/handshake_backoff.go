@@ -25,9 +25,9 @@ const (
 
 var errOverloaded = errors.New("it accepted a connection just now but did not complete the TLS handshake, so it may be overloaded")
 
-// withoutBackoff is the context key of a dial that must be neither held back nor extended, because it
+// failureProbe is the context key of a dial that must be neither held back nor extended, because it
 // decides whether a node is down.
-type withoutBackoff struct{}
+type failureProbe struct{}
 
 // handshakeBackoff holds back dials to nodes that accept connections but do not serve them. The zero value holds
 // back none. It is safe for concurrent use.
@@ -77,10 +77,10 @@ func (b *handshakeBackoff) record(id cluster.ID, err error, size int, now time.T
 // extension returns the additional time for a handshake. A node that is short of CPU would otherwise give up each
 // one before it is done and start another, and so stay short of CPU, and down, indefinitely.
 func (d *Dialer) extension() time.Duration {
-	if d.overload == nil {
+	if d.extend == nil {
 		return 0
 	}
-	return d.overload()
+	return d.extend()
 }
 
 // withLaterDeadline returns a context that ends that much later than the deadline of ctx, or when ctx is canceled.

@@ -104,7 +104,7 @@ func TestOverloadedNodeCompletesASlowHandshake(t *testing.T) {
 				return near, nil
 			}
 			dialer := NewDialer(DialerConfig{Identity: ca.identity(nodeID, pki.RoleClient), Dial: dial,
-				Address: func(cluster.ID) (string, bool) { return "server:4647", true }, Overload: func() time.Duration { return overload }})
+				Address: func(cluster.ID) (string, bool) { return "server:4647", true }, Extension: func() time.Duration { return overload }})
 			heartbeats := dialer.HeartbeatClient(otherID)
 			if _, err := heartbeats.Beat(t.Context(), false); (err == nil) != want {
 				t.Errorf("overload of %v: heartbeat error = %v", overload, err)

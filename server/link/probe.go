@@ -24,7 +24,7 @@ const probeTimeout = 800 * time.Millisecond
 func (d *Dialer) Probe(ctx context.Context, id cluster.ID) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	conn, err := d.DialNode(context.WithValue(ctx, withoutBackoff{}, true), id, ProtocolHTTP1)
+	conn, err := d.DialNode(context.WithValue(ctx, failureProbe{}, true), id, ProtocolHTTP1)
 	if err != nil {
 		return false
 	}
@@ -86,7 +86,7 @@ func (d *Dialer) FirstReachable(ctx context.Context, nodes []cluster.ID) (first 
 // ProbeVia asks the node via whether it can reach target. An error means that via could not be
 // asked.
 func (d *Dialer) ProbeVia(ctx context.Context, via, target cluster.ID) (bool, error) {
-	ctx, cancel := context.WithTimeout(context.WithValue(ctx, withoutBackoff{}, true), 2*probeTimeout)
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, failureProbe{}, true), 2*probeTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, URL(via)+probePath+target.String(), nil)
 	if err != nil {

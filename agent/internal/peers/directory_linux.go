@@ -235,8 +235,8 @@ func (d *Directory) Peers() []string {
 	return all
 }
 
-// Overload returns [gossip.Gossip.Extension], or 0 before Run.
-func (d *Directory) Overload() time.Duration {
+// Extension returns [gossip.Gossip.Extension], or 0 before Run.
+func (d *Directory) Extension() time.Duration {
 	if g := d.source.Load(); g != nil {
 		return g.Extension()
 	}
