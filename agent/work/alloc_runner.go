@@ -112,6 +112,9 @@ func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 	}
 	if restored {
 		run.restoredAt, run.needsResync, run.reported = now(), true, r.allocUpdate()
+		if startDurability(r) == persistSoon && !r.Status.Terminal() { // the previous agent may have crashed before its sync
+			run.syncAt = now() + int64(syncDelay)
+		}
 	}
 	run.state.Store(&r)
 	return run

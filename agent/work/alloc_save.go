@@ -4,7 +4,8 @@ package work
 
 import "time"
 
-// durability is how a change of the record is persisted. Each level includes those before it.
+// durability is how a change of the record is persisted. Of two pending writes, the higher level
+// counts. The sync that persistSoon promises is tracked in syncAt, because persistIntact does not include it.
 //
 // A sync makes the file system commit its journal, which writes tens of kilobytes. For a cron job on a
 // flash card, these commits are most of the wear.

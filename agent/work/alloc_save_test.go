@@ -49,6 +49,25 @@ func TestWhichChangesAreSynced(t *testing.T) {
 	}
 }
 
+func TestNextAgentSyncsTheStartOfABatchTask(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["main"] = func(int) taskScript { return taskScript{} }
+		crashed := w.start(0)
+		w.putAlloc(testAlloc(1, cluster.JobTypeBatch, nil, "main"), nil)
+		sleep(syncDelay / 2)
+		crashed.pmu.Lock()
+		crashed.dead = true
+		crashed.pmu.Unlock()
+		crashed.stop()
+		next := w.start(0)
+		defer next.stop()
+		if sleep(2 * syncDelay); crashed.journalWrites() != "write write" || next.journalWrites() != "write sync" {
+			t.Errorf("writes = %q and then %q, want a sync only by the next agent", crashed.journalWrites(), next.journalWrites())
+		}
+	})
+}
+
 func TestResultOfAllocationThatNeverRanIsSynced(t *testing.T) {
 	pending := newAllocRecord(testAlloc(1, cluster.JobTypeService, nil, "main"), true, "boot", 1).withDerivedState(1)
 	if got := finalDurability(pending, pending.withFinished(0, 2).withDerivedState(2)); got != persistSync {
