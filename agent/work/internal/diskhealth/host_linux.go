@@ -95,17 +95,20 @@ func (*hostDisks) probe(t Target) error {
 	return nil
 }
 
-// writeBlock writes to a file without a name, which neither tasks nor backups can see. Where that is
-// not supported, as on NFS, a volume's directory is only synced.
+// probeName is the file that probes overwrite in a directory of the agent.
+const probeName = ".disk-probe"
+
+// writeBlock writes and syncs one block. In a directory of the agent it overwrites a file, because
+// creating and removing one writes 80 kB to the file system's journal and tables. A volume gets a file without a
+// name, which neither tasks nor backups can see. Where that is not supported, as on NFS, it is only synced.
 func writeBlock(t Target) error {
-	file, err := os.OpenFile(t.Path, os.O_WRONLY|unix.O_TMPFILE, 0o600)
+	path, flags := t.Path, unix.O_TMPFILE
+	if t.Owned {
+		path, flags = filepath.Join(t.Path, probeName), os.O_CREATE|unix.O_NOFOLLOW
+	}
+	file, err := os.OpenFile(path, os.O_WRONLY|flags, 0o600)
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		if !t.Owned {
-			return atomicfile.SyncDir(t.Path)
-		}
-		if file, err = os.CreateTemp(t.Path, ".probe-*"); err == nil {
-			os.Remove(file.Name())
-		}
+		return atomicfile.SyncDir(t.Path)
 	}
 	if err != nil {
 		return err
@@ -113,6 +116,9 @@ func writeBlock(t Target) error {
 	defer file.Close()
 	if _, err := file.Write(make([]byte, 4096)); err != nil {
 		return err
+	}
+	if t.Owned {
+		return unix.Fdatasync(int(file.Fd()))
 	}
 	return file.Sync()
 }
