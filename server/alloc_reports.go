@@ -145,7 +145,7 @@ func mergeReports(snapshot *state.Snapshot, batch []allocReport, seed [16]byte, 
 				trigger = cluster.TriggerDeploymentWatcher // it replaces the allocation that it runs alongside
 			case alloc.Role.Beside() && alloc.Health == cluster.HealthUnknown && update.Health == cluster.HealthUnhealthy &&
 				alloc.DeploymentID.IsZero(): // a move, whose drain may have been canceled
-			case !update.ClientStatus.Terminal():
+			case !update.ClientStatus.Terminal(), completesJob(snapshot.Job(alloc.Namespace(), alloc.JobID()), alloc, update):
 				continue
 			}
 			if key := alloc.Job.Key(); !lost[key] {
@@ -157,6 +157,14 @@ func mergeReports(snapshot *state.Snapshot, batch []allocReport, seed [16]byte, 
 		}
 	}
 	return command
+}
+
+// completesJob reports whether the only allocation of a batch job has succeeded, which leaves the scheduler
+// nothing to do. An evaluation would cost each run of a cron job another Raft entry. job can be nil.
+func completesJob(job *cluster.Job, a *cluster.Allocation, update cluster.AllocUpdate) bool {
+	return job != nil && job.Type == cluster.JobTypeBatch && update.ClientStatus == cluster.ClientComplete &&
+		job.CreateIndex == a.Job.CreateIndex && job.Version == a.Job.Version &&
+		len(job.TaskGroups) == 1 && job.TaskGroups[0].Count == 1 && a.Details().PreviousAllocation.IsZero()
 }
 
 // advancesOrder reports whether the update may let an ordered group start or stop its next allocation.
