@@ -176,10 +176,11 @@ func (r Resource) Connect(ctx context.Context, l Link) error {
 		return err
 	}
 	// Intervals are in seconds, and timeouts in tenths. A silent peer is dropped after ping-int plus
-	// ping-timeout (6 s), and one that completes no write after timeout times ko-count (25 s).
+	// ping-timeout (6 s), and one that completes no write after timeout times ko-count (25 s). A busy
+	// secondary notices silence up to one more ping-int later, which delays a failover, so that is short.
 	// After a primary's crash, checksums keep the unchanged part of its activity log from being sent.
 	return r.setup(ctx, "connect", r.Name, link[0], link[1], "--protocol=C",
-		"--ping-int=3", "--ping-timeout=30", "--timeout=25", "--ko-count=10", "--connect-int=3", "--socket-check-timeout=3",
+		"--ping-int=1", "--ping-timeout=50", "--timeout=25", "--ko-count=10", "--connect-int=3", "--socket-check-timeout=3",
 		fmt.Sprint("--max-buffers=", maxRequests), "--cram-hmac-alg=sha256", "--shared-secret="+l.Secret, "--verify-alg=sha1",
 		"--csums-alg=sha256", "--csums-after-crash-only=yes")
 }
