@@ -175,15 +175,21 @@ func (p *process) shutdown() {
 	}
 }
 
-// runMaintenance retries ports that could not be opened and closes idle upstream connections, until
-// ctx is done or another process takes over.
+// releaseDelay is how long after the last change of routes the garbage of the changes is released. The
+// runtime would keep up to 16 MB of it.
+const releaseDelay = 10 * time.Second
+
+// runMaintenance retries ports that could not be opened, closes idle upstream connections and releases
+// memory, until ctx is done or another process takes over.
 func (p *process) runMaintenance(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
+	var releasedFor time.Time // the configuration after which memory was last released
 	for {
 		select {
 		case <-ticker.C:
 			p.configMu.Lock()
+			configuredAt := p.configuredAt
 			for _, pool := range p.pools {
 				for _, e := range pool.current.Load().backends {
 					e.idleConns.closeIdleBefore(time.Now().Add(-upstreamIdleTimeout))
@@ -195,6 +201,10 @@ func (p *process) runMaintenance(ctx context.Context) {
 				}
 			}
 			p.configMu.Unlock()
+			if configuredAt != releasedFor && time.Since(configuredAt) > releaseDelay {
+				releasedFor = configuredAt
+				debug.FreeOSMemory()
+			}
 		case <-p.handedOver:
 			return
 		case <-ctx.Done():
