@@ -16,7 +16,7 @@ import (
 )
 
 // comparisonConfig is the configuration of both programs: raw_exec and private ports. nomadConfig
-// also keeps Nomad from querying cloud metadata services.
+// also keeps Nomad from querying cloud metadata services and its vendor's update server.
 const comparisonConfig = `bind_addr = "127.0.0.1"
 ports {
   http = %d
@@ -28,7 +28,8 @@ plugin "raw_exec" {
 }
 `
 
-const nomadConfig = `client {
+const nomadConfig = `disable_update_check = true
+client {
   options {
     "fingerprint.denylist" = "env_aws,env_gce,env_azure,env_digitalocean"
     "driver.allowlist"     = "raw_exec"
