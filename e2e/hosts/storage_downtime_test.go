@@ -13,7 +13,9 @@ import (
 var downtimeRounds = flag.Int("downtime.rounds", 0, "how often TestStorageDowntime measures each operation")
 
 // TestStorageDowntime is a benchmark. It measures the time from the start of an operation to the first
-// write that the other node acknowledges, which includes the task's stop and start.
+// write that the other node acknowledges, which includes the task's stop and start. Run it as root:
+//
+//	go test -v -timeout 0 ./e2e/hosts -run TestStorageDowntime -downtime.rounds 7
 func TestStorageDowntime(t *testing.T) {
 	if *downtimeRounds == 0 && !testing.Short() {
 		t.Skip("set -downtime.rounds, for example to 7")

@@ -31,7 +31,9 @@ var writeLoads = []struct {
 }
 
 // TestStorageThroughput is a benchmark. Each setup differs from the previous one in one respect, so that
-// a gap can be attributed to encryption, the loop device or the product's options.
+// a gap can be attributed to encryption, the loop device or the product's options. Run it as root:
+//
+//	go test -v -timeout 0 ./e2e/hosts -run TestStorageThroughput -throughput.rounds 15
 func TestStorageThroughput(t *testing.T) {
 	if *throughputRounds == 0 && !testing.Short() {
 		t.Skip("set -throughput.rounds, for example to 15")
