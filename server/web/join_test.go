@@ -645,7 +645,9 @@ func TestNodesMissingFromBackupStayMembers(t *testing.T) {
 			}
 		}
 		if c.registers {
-			if err := first.Register(t.Context(), newNode(who.ID(), "late")); err != nil {
+			// The leader deletes a removed node as soon as it is stored, which can be before Register returns.
+			err := first.Register(t.Context(), newNode(who.ID(), "late"))
+			if err != nil && !(c.removed && cluster.CodeOf(err) == cluster.CodeNotFound) {
 				t.Fatal(err)
 			}
 		}
