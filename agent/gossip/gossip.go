@@ -199,6 +199,7 @@ func Open(config Config) (*Gossip, error) {
 	nat.addr, nat.name = g.addr, g.name
 	g.memberlist = sync.OnceValues(g.createMemberlist)
 	g.transport = newTransportShim(inner, nat)
+	g.transport.isSmall = g.isSmall
 	g.handleNodeEvent(g.name, delegate{g}.NodeMeta(0), true)
 	g.transport.start(func() { g.memberlist() }) // a later call reports the error
 	return g, nil

@@ -48,8 +48,10 @@ const (
 // Overloaded reports whether many members change while this node or its cluster is short of CPU. Checks of other
 // nodes would then add load and give wrong results. It is false in a small cluster.
 func (g *Gossip) Overloaded() bool {
-	return g.alive.Load() > smallCluster && g.transport.load.pace() == maxPace
+	return !g.isSmall() && g.transport.load.pace() == maxPace
 }
+
+func (g *Gossip) isSmall() bool { return g.alive.Load() <= smallCluster }
 
 // Extension returns how much longer than usual this node waits for responses because of overload, in a cluster
 // of any size. It is 0 on a healthy node.
@@ -57,7 +59,7 @@ func (g *Gossip) Extension() time.Duration { return g.transport.load.extension()
 
 // cpuTimes returns the process's CPU times where they matter. On a simulated network, they do not.
 func (g *Gossip) cpuTimes() cpuTimes {
-	if g.config.Transport != nil || g.alive.Load() <= smallCluster {
+	if g.config.Transport != nil || g.isSmall() {
 		return cpuTimes{}
 	}
 	return readCPUTimes()

@@ -187,6 +187,20 @@ func TestOverloadPacesOnlyBroadcasts(t *testing.T) {
 	}
 }
 
+func TestSmallClusterDoesNotPaceBroadcasts(t *testing.T) {
+	for members, want := range map[int64]time.Duration{3: 0, smallCluster: 0, smallCluster + 1: maxPace} {
+		gossiptest.Bubble(t, func(t *testing.T) {
+			g := openUnsigned(t, cluster.ID{1})
+			defer g.shutdown()
+			g.alive.Store(members)
+			g.transport.load.state = overload{packets: 1000, at: time.Now()}.withLag(time.Second, time.Now())
+			if got := g.transport.pace(); got != want {
+				t.Errorf("%d members: the pace is %v, want %v", members, got, want)
+			}
+		})
+	}
+}
+
 func TestBurstOnAContendedHostIsPaced(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	first := cpuTimes{ran: time.Second, waited: time.Minute}

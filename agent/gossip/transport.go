@@ -39,6 +39,7 @@ type transportShim struct {
 	inner   Transport
 	nat     *natRoutes
 	load    overloadMonitor
+	isSmall func() bool // whether the cluster is small; nil means that it is not
 	packets chan *Packet
 	streams chan net.Conn
 	ctx     context.Context
@@ -149,10 +150,19 @@ func (t *transportShim) WriteTo(b []byte, addr string) (time.Time, error) {
 func (t *transportShim) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	sent, err := t.nat.write(b, a.Name, a.Addr)
 	t.load.notePacket()
-	if pace := t.load.pace(); pace > 0 && isBroadcastPacket(b, t.nat.keyring.GetPrimaryKey()) {
+	if pace := t.pace(); pace > 0 && isBroadcastPacket(b, t.nat.keyring.GetPrimaryKey()) {
 		timeutil.Sleep(t.ctx, pace)
 	}
 	return sent, err
+}
+
+// pace returns the pause after a broadcast packet. A small cluster has none: its bursts are cheap, and the pauses
+// would use most of the second in which other nodes must learn that a task is stopping.
+func (t *transportShim) pace() time.Duration {
+	if t.isSmall != nil && t.isSmall() {
+		return 0
+	}
+	return t.load.pace()
 }
 
 // PacketCh returns the packets for memberlist.
