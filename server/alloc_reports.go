@@ -160,7 +160,8 @@ func mergeReports(snapshot *state.Snapshot, batch []allocReport, seed [16]byte, 
 }
 
 // completesJob reports whether the only allocation of a batch job has succeeded, which leaves the scheduler
-// nothing to do. An evaluation would cost each run of a cron job another Raft entry. job can be nil.
+// nothing to do. An evaluation would cost each run of a cron job another Raft entry. That does not hold if the
+// job has changed, or if the allocation replaced another, which may still have to be stopped. job can be nil.
 func completesJob(job *cluster.Job, a *cluster.Allocation, update cluster.AllocUpdate) bool {
 	return job != nil && job.Type == cluster.JobTypeBatch && update.ClientStatus == cluster.ClientComplete &&
 		job.CreateIndex == a.Job.CreateIndex && job.Version == a.Job.Version &&

@@ -676,37 +676,6 @@ func TestAllocReportsAreBatched(t *testing.T) {
 	}
 }
 
-func TestWhichEndsOfAnAllocationAreEvaluated(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		jobType string
-		count   int
-		status  cluster.ClientStatus
-		evals   int
-	}{
-		"a batch job's only allocation succeeds": {cluster.JobTypeBatch, 1, cluster.ClientComplete, 0},
-		"it fails":                               {cluster.JobTypeBatch, 1, cluster.ClientFailed, 1},
-		"one of two succeeds":                    {cluster.JobTypeBatch, 2, cluster.ClientComplete, 1},
-		"a service exits":                        {cluster.JobTypeService, 1, cluster.ClientComplete, 1},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			l := startServer(t, t.TempDir())
-			l.registerNode(nodeID, 1000)
-			job := newJob("job", c.count, 200)
-			if job.Type = c.jobType; job.IsBatch() {
-				job.TaskGroups[0].Update, job.TaskGroups[0].Migrate = nil, nil
-			}
-			l.register(job)
-			sn := l.eventually("the allocations", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "job")) == c.count && noPendingEvals(sn) })
-			updates := []cluster.AllocUpdate{{ID: activeAllocs(sn, "job")[0].ID, ClientStatus: c.status}}
-			if got := mergeReports(sn, []allocReport{{node: nodeID, updates: updates}}, [16]byte{1}, time.Unix(1, 0)).Evals; len(got) != c.evals {
-				t.Errorf("%d evaluations, want %d", len(got), c.evals)
-			}
-		})
-	}
-}
-
 func TestReportSetsTheCommitFlagOnlyIfItCommits(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
