@@ -40,8 +40,8 @@ type Dialer struct {
 	address      func(cluster.ID) (string, bool)
 	dial         func(ctx context.Context, network, address string) (net.Conn, error)
 	relayServers func(cluster.ID) []cluster.ID
-	clusterSize  func() int           // may be nil
-	extend       func() time.Duration // may be nil
+	clusterSize  func() int // may be nil
+	extension    func() time.Duration
 	reverse      reverseConns
 	backoff      handshakeBackoff
 	http         *http.Transport
@@ -60,12 +60,16 @@ type DialerConfig struct {
 	// ClusterSize returns the approximate number of nodes. nil means a small cluster.
 	ClusterSize func() int
 	// Extension returns how much longer than usual this node needs because it is short of CPU. nil means 0.
+	// Without that time, the node would give up each handshake and start another, and so stay short of CPU.
 	Extension func() time.Duration
 }
 
 // NewDialer returns a Dialer. It opens no connections.
 func NewDialer(c DialerConfig) *Dialer {
-	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, relayServers: c.Through, clusterSize: c.ClusterSize, extend: c.Extension}
+	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, relayServers: c.Through, clusterSize: c.ClusterSize, extension: c.Extension}
+	if d.extension == nil {
+		d.extension = func() time.Duration { return 0 }
+	}
 	if d.dial == nil {
 		d.dial = (&net.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive, Control: setUserTimeout}).DialContext
 	}

@@ -74,15 +74,6 @@ func (b *handshakeBackoff) record(id cluster.ID, err error, size int, now time.T
 	}
 }
 
-// extension returns the additional time for a handshake. A node that is short of CPU would otherwise give up each
-// one before it is done and start another, and so stay short of CPU, and down, indefinitely.
-func (d *Dialer) extension() time.Duration {
-	if d.extend == nil {
-		return 0
-	}
-	return d.extend()
-}
-
 // withLaterDeadline returns a context that ends that much later than the deadline of ctx, or when ctx is canceled.
 func withLaterDeadline(ctx context.Context, later time.Duration) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
