@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
+	"strconv"
 	"testing"
 	"time"
 
@@ -34,6 +36,7 @@ func TestStorageLifecycle(t *testing.T) {
 	l.writes = c.startWorkload()
 	v := l.awaitInSync("data")
 	l.tree = c.run(v.primary, "tree make %[1]s/tree; tree show %[1]s/tree", v.path)
+	l.step("peer-timeout", l.checkPeerTimeout)
 	l.step("refuse-without-space", l.refuseWithoutSpace)
 	l.step("switch-over", l.switchOver)
 	l.step("drain", l.drain)
@@ -57,6 +60,23 @@ type lifecycle struct {
 	volumeSteps
 	writes *workload
 	tree   string // the description of the directory "tree"
+}
+
+// checkPeerTimeout compares the kernel's settings with the manual: DRBD drops a silent peer after 5 to 7 s.
+func (l *lifecycle) checkPeerTimeout() {
+	settings := l.run(l.awaitInSync("data").primary, "drbdsetup show --show-defaults")
+	setting := func(name string, unit time.Duration) time.Duration {
+		match := regexp.MustCompile(name + `\s+(\d+);`).FindStringSubmatch(settings)
+		if match == nil {
+			l.t.Fatalf("%s is missing in:\n%s", name, settings)
+		}
+		n, _ := strconv.Atoi(match[1])
+		return time.Duration(n) * unit
+	}
+	interval, timeout := setting("ping-int", time.Second), setting("ping-timeout", time.Second/10)
+	if longest := 2*interval + timeout; timeout < 5*time.Second || longest > 7*time.Second {
+		l.t.Errorf("a silent peer is dropped after %v to %v, want 5 to 7 s", timeout, longest)
+	}
 }
 
 func (l *lifecycle) checkTree(g *guest, path string) {

@@ -177,7 +177,7 @@ func (r Resource) Connect(ctx context.Context, l Link) error {
 	}
 	// Intervals are in seconds, and timeouts in tenths. A silent peer is dropped after ping-int plus
 	// ping-timeout (6 s), and one that completes no write after timeout times ko-count (25 s). A busy
-	// secondary notices silence up to one more ping-int later, which delays a failover, so that is short.
+	// secondary can take one more ping-int to notice silence, so a short ping-int speeds up a failover.
 	// After a primary's crash, checksums keep the unchanged part of its activity log from being sent.
 	return r.setup(ctx, "connect", r.Name, link[0], link[1], "--protocol=C",
 		"--ping-int=1", "--ping-timeout=50", "--timeout=25", "--ko-count=10", "--connect-int=3", "--socket-check-timeout=3",
