@@ -175,8 +175,8 @@ func (p *process) shutdown() {
 	}
 }
 
-// releaseDelay is how long after the last change of routes the garbage of the changes is released. The
-// runtime would keep up to 16 MB of it.
+// releaseDelay is how long the routes must be unchanged before unused memory is returned to the kernel.
+// Route changes can grow the heap to 16 MB, and the runtime would keep that memory.
 const releaseDelay = 10 * time.Second
 
 // runMaintenance retries ports that could not be opened, closes idle upstream connections and releases
