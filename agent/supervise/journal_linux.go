@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -72,7 +73,8 @@ func (j journal) remove(id string) error {
 	return nil
 }
 
-// read returns all records. It logs and removes corrupt files, which a power loss can leave.
+// read returns all records. It removes corrupt files, and logs them unless they are blank, which is normal
+// after a power loss.
 func (j journal) read(log *slog.Logger) ([]*taskRecord, error) {
 	entries, err := os.ReadDir(j.dir)
 	if err != nil {
@@ -97,7 +99,9 @@ func (j journal) read(log *slog.Logger) ([]*taskRecord, error) {
 			err = fmt.Errorf("it belongs to task %q", r.Spec.ID)
 		}
 		if err != nil {
-			log.Warn("journal record is corrupt, removing it", "file", path, "err", err)
+			if len(bytes.Trim(b, "\x00")) > 0 {
+				log.Warn("journal record is corrupt, removing it", "file", path, "err", err)
+			}
 			os.Remove(path)
 			continue
 		}

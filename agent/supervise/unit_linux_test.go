@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -164,6 +165,19 @@ func TestJournalRejectsNewerVersion(t *testing.T) {
 	os.WriteFile(filepath.Join(j.dir, "x.json"), []byte(`{"Version":99}`), 0o600)
 	if _, err := j.read(nil); !errors.Is(err, errNewerVersion) {
 		t.Errorf("got %v, want errNewerVersion", err)
+	}
+}
+
+func TestJournalRemovesBlankRecordsWithoutAWarning(t *testing.T) {
+	for content, warns := range map[string]bool{"": false, "\x00\x00": false, `{"Version":`: true} {
+		j, logged := journal{dir: t.TempDir()}, new(strings.Builder)
+		if err := os.WriteFile(j.path("x"), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		records, err := j.read(slog.New(slog.NewTextHandler(logged, nil)))
+		if left, _ := os.ReadDir(j.dir); err != nil || len(records)+len(left) > 0 || (logged.Len() > 0) != warns {
+			t.Errorf("%q: records %v, files %v, error %v, log %q; want only a warning: %t", content, records, left, err, logged, warns)
+		}
 	}
 }
 
