@@ -67,6 +67,7 @@ type allocRunner struct {
 	saving           chan error           // delivers the result of the write in flight; nil without one
 	saveNext         durability           // of the changes since that write began
 	syncAt           int64                // when to sync the record; 0 unless persistSoon is pending
+	wasSynced        bool                 // whether the journal may hold a synced record
 	force            forceState
 	healthAt         int64
 	clockReadAt      time.Time // see followClock
@@ -96,6 +97,7 @@ func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 		attachQueues:     newAttachQueues(len(r.Tasks)),
 		done:             make(chan struct{}),
 		rec:              r,
+		wasSynced:        restored,
 		clockReadAt:      time.Now(),
 		clockShowed:      now(),
 		ops:              make([]pendingOp, len(r.Tasks)),
@@ -446,6 +448,9 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			return
 		}
 		if !prepareOnly {
+			if err = r.confirmBatchAssignment(attempt, rec.spec(i)); err != nil {
+				return
+			}
 			if err = r.awaitPreviousAlloc(attempt, notices); err != nil {
 				return
 			}

@@ -58,6 +58,10 @@ func (r *allocRunner) save(keep durability) {
 		r.saveNext = max(r.saveNext, keep)
 		return
 	}
+	if r.wasSynced { // a host crash can empty an unsynced file, which would lose the synced changes too
+		keep = max(keep, persistIntact)
+	}
+	r.wasSynced = keep >= persistIntact
 	rec, result := r.rec, make(chan error, 1)
 	r.saving, r.saveNext = result, persistNone
 	r.goroutines.Go(func() {

@@ -62,7 +62,7 @@ func TestNextAgentSyncsTheStartOfABatchTask(t *testing.T) {
 		crashed.stop()
 		next := w.start(0)
 		defer next.stop()
-		if sleep(2 * syncDelay); crashed.journalWrites() != "write write" || next.journalWrites() != "write sync" {
+		if sleep(2 * syncDelay); crashed.journalWrites() != "write write" || next.journalWrites() != "intact sync" {
 			t.Errorf("writes = %q and then %q, want a sync only by the next agent", crashed.journalWrites(), next.journalWrites())
 		}
 	})
@@ -72,5 +72,27 @@ func TestResultOfAllocationThatNeverRanIsSynced(t *testing.T) {
 	pending := newAllocRecord(testAlloc(1, cluster.JobTypeService, nil, "main"), true, "boot", 1).withDerivedState(1)
 	if got := finalDurability(pending, pending.withFinished(0, 2).withDerivedState(2)); got != persistSync {
 		t.Errorf("durability = %d, want %d", got, persistSync)
+	}
+}
+
+// On XFS, a power cut can empty a file that replaced another without a sync.
+func TestSyncedRecordIsNotReplacedByAnUnsyncedOne(t *testing.T) {
+	for _, jobType := range []string{cluster.JobTypeBatch, cluster.JobTypeService} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			w.scripts["migrate"] = func(int) taskScript { return taskScript{runFor: time.Second} }
+			n := w.start(0)
+			a := w.putAlloc(testAlloc(1, jobType, func(j *cluster.Job) {
+				j.TaskGroups[0].Migrate = nil
+				j.TaskGroups[0].Tasks[0].Lifecycle = &cluster.Lifecycle{Hook: cluster.HookPrestart}
+			}, "migrate", "main"), nil)
+			sleep(time.Minute)
+			w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+			sleep(time.Minute)
+			n.stop()
+			if _, later, _ := strings.Cut(n.journalWrites(), "sync"); len(w.started()) != 2 || strings.Contains(later, "write") {
+				t.Errorf("%s: started %v with the writes %q, want two tasks and no plain write after a sync", jobType, w.started(), n.journalWrites())
+			}
+		})
 	}
 }

@@ -11,5 +11,6 @@
 // An agent that is killed at any point can therefore continue from the journal. Successful starts
 // and exits are also synced, so they survive a host crash; the start of a batch task after syncDelay.
 // An attempt may not be, so after a reboot one more attempt than recorded is destroyed and skipped.
+// A synced record is replaced only by a file whose content is synced.
 // Tasks that ran before a reboot start again, which does not count as a failure.
 package work

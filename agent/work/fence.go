@@ -53,7 +53,7 @@ type fenceState struct {
 	registered map[cluster.ID]bool
 	reconciled bool // the previous agent's registrations have been cleaned up
 
-	graceEnd time.Time // end of assignmentGrace; zero until a task needs a volume
+	graceEnd time.Time // end of assignmentGrace; zero until a task waits for it
 }
 
 // fenceSpecOf returns the allocation's fencing parameters, and whether it needs a fence: for
