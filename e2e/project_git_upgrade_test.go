@@ -73,18 +73,22 @@ func (p *gitProject) footprint(t *testing.T) string {
 func TestProjectFromGitSurvivesUpgrade(t *testing.T) {
 	testhost.Slow(t)
 	c := startGitClusterOf(t, "0.4.0", map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both})
-	add := func(name string) *gitProject {
-		p, commit := c.addProject(t, name, api.ProjectSettings{Images: api.ImageUpdatePolicy{Mode: api.ImagesNotify}}, edition("first"))
+	add := func(name, monitor string) *gitProject {
+		files := edition("first")
+		files["deploy/compose.yaml"] = strings.Replace(files["deploy/compose.yaml"], "monitor: 1s", "monitor: "+monitor, 1)
+		p, commit := c.addProject(t, name, api.ProjectSettings{Images: api.ImageUpdatePolicy{Mode: api.ImagesNotify}}, files)
 		p.expectRun(t, commit, api.RunSucceeded)
 		p.webhookSecret = "" // 0.4.0 refuses webhooks from other hosts
 		return p
 	}
-	deployed, reverted, failed, p := add("deployed"), add("reverted"), add("failed"), add("busy")
+	deployed, reverted, failed, p := add("deployed", "2s"), add("reverted", "1s"), add("failed", "1s"), add("busy", "1s")
+	shortMonitor := add("short", "1s")
 	reverted.expectRun(t, reverted.deploy(t, "second", edition("second")), api.RunSucceeded)
 	c.cli(t, "project", "rollback", "-yes", reverted.name)
 	crashing := map[string]string{"deploy/compose.yaml": strings.Replace(sleeperService, "sleep 3600", "cat /missing", 1)}
 	failed.expectRun(t, failed.deploy(t, "crashes", crashing), api.RunRolledBack)
-	footprints := map[*gitProject]string{deployed: deployed.footprint(t), reverted: reverted.footprint(t), failed: failed.footprint(t)}
+	footprints := map[*gitProject]string{deployed: deployed.footprint(t), reverted: reverted.footprint(t), failed: failed.footprint(t),
+		shortMonitor: shortMonitor.footprint(t)}
 	expectNoChange := func(step string) {
 		t.Helper()
 		for project, want := range footprints {
@@ -159,6 +163,13 @@ func TestProjectFromGitSurvivesUpgrade(t *testing.T) {
 	before := deployed.versions(t)
 	deployed.expectRun(t, deployed.deploy(t, "unrelated", map[string]string{"README": "text"}), api.RunSucceeded)
 	deployed.expectNewVersions(t, before, "app", 0)
+	before = shortMonitor.versions(t) // 0.4.0 raised its monitor to 2 s, which is now corrected in place
+	shortMonitor.expectRun(t, shortMonitor.deploy(t, "unrelated", map[string]string{"README": "text"}), api.RunSucceeded)
+	shortMonitor.expectNewVersions(t, before, "app", 1)
+	_, want, _ := strings.Cut(footprints[shortMonitor], "; allocation")
+	if _, got, _ := strings.Cut(shortMonitor.footprint(t), "; allocation"); got != want {
+		t.Errorf("the corrected monitor has restarted the service: allocation%s, want%s", got, want)
+	}
 	before = reverted.versions(t) // 0.4.0 has not recorded what the commit that it rolled back has read
 	if run := reverted.expectRun(t, reverted.deploy(t, "unrelated", map[string]string{"README": "text"}), api.RunCanceled); !run.Unchanged {
 		t.Errorf("an unrelated commit has not been skipped after a rollback by 0.4.0: %s", run.Message)
