@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -25,6 +26,9 @@ func chroot(dir string) (unchanged func() error, err error) {
 		return nil, err
 	}
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil { // ignore concurrent mounts by other processes
+		return nil, err
+	}
+	if err := detachForeignMounts(); err != nil {
 		return nil, err
 	}
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SHARED, ""); err != nil {
@@ -59,6 +63,22 @@ func chroot(dir string) (unchanged func() error, err error) {
 		return nil
 	}
 	return unchanged, errors.Join(err, unix.Chroot(dir), unix.Chdir("/"))
+}
+
+// detachForeignMounts leaves this thread only the mounts that chroot needs. The kernel removes a mount
+// from all namespaces when its directory is deleted, which a test of another package can do at any time.
+func detachForeignMounts() error {
+	table, err := os.ReadFile("/proc/thread-self/mountinfo")
+	temp, tempErr := filepath.EvalSymlinks(os.TempDir())
+	for line := range strings.Lines(string(table)) {
+		point := strings.Fields(line)[4]
+		top, _, _ := strings.Cut(point[1:], "/")
+		isSystem := slices.Contains([]string{"", "proc", "sys", "dev"}, top) && !strings.HasPrefix(point, "/dev/shm/")
+		if !isSystem && !strings.HasPrefix(temp+"/", point+"/") {
+			_ = unix.Unmount(point, unix.MNT_DETACH) // it may be gone with its parent, or locked in a user namespace
+		}
+	}
+	return errors.Join(err, tempErr)
 }
 
 // TestContainerCannotEscapeChroot runs the agent in a chroot. Neither a privileged task nor a
