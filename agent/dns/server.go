@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/miekg/dns"
 	"golang.org/x/sync/errgroup"
@@ -255,29 +256,34 @@ func (s *Server) Counters() Counters {
 
 // Close releases the sockets of a server that is not running.
 func (s *Server) Close() error {
+	errs := []error{s.stopReceiving()}
 	s.listenMu.Lock()
 	defer s.listenMu.Unlock()
-	s.closed = true
-	var errs []error
 	for _, conn := range s.packets {
 		errs = append(errs, conn.close())
-	}
-	for _, stream := range s.streams {
-		errs = append(errs, stream.Close())
 	}
 	return errors.Join(errs...)
 }
 
+// drainTimeout limits how long a stopping server waits for forwarded queries and TCP connections.
+// It is short, because new queries wait for the next server meanwhile.
+const drainTimeout = 250 * time.Millisecond
+
 // Run serves until ctx is done, which is not an error. When it returns, all goroutines have stopped
 // and all addresses are released.
+//
+// Before it returns, it answers the queries that it has read. The next agent inherits the sockets
+// and answers the others, whereas a dropped query would stall its client for five seconds.
 func (s *Server) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
+	drain, endDrain := context.WithCancel(context.WithoutCancel(ctx))
+	defer endDrain()
 	var forwards errgroup.Group
 	forwards.SetLimit(maxForwards)
 	serveSockets := func(packets []*packetConn, streams []net.Listener) {
 		for _, conn := range packets {
 			group.Go(func() error {
-				if err := s.serveUDP(ctx, conn, &forwards); err != nil && s.serves(conn, nil) {
+				if err := s.serveUDP(ctx, drain, conn, &forwards); err != nil && s.serves(conn, nil) {
 					return fmt.Errorf("serve DNS on %s: %w", conn.local, err)
 				}
 				return nil
@@ -285,7 +291,7 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 		for _, stream := range streams {
 			group.Go(func() error {
-				if err := s.accept(ctx, stream); err != nil && s.serves(nil, stream) {
+				if err := s.accept(ctx, drain, stream); err != nil && s.serves(nil, stream) {
 					return fmt.Errorf("serve DNS on %s: %w", stream.Addr(), err)
 				}
 				return nil
@@ -298,17 +304,30 @@ func (s *Server) Run(ctx context.Context) error {
 	s.listenMu.Unlock()
 	group.Go(func() error { // keeps the group active for as long as Listen can add to it
 		<-ctx.Done()
-		s.listenMu.Lock()
-		defer s.listenMu.Unlock()
-		s.serveSockets = nil
+		_ = s.stopReceiving()
+		time.AfterFunc(drainTimeout, endDrain)
 		return nil
 	})
-	stop := context.AfterFunc(ctx, func() { s.Close() })
-	err := group.Wait()
-	if stop() {
-		s.Close()
+	defer s.Close()
+	return errors.Join(group.Wait(), forwards.Wait())
+}
+
+// stopReceiving ends the reads and accepts. The UDP sockets stay open for responses.
+func (s *Server) stopReceiving() error {
+	s.listenMu.Lock()
+	defer s.listenMu.Unlock()
+	if s.closed {
+		return nil
 	}
-	return errors.Join(err, forwards.Wait())
+	s.serveSockets, s.closed = nil, true
+	for _, conn := range s.packets {
+		conn.stopReading()
+	}
+	var errs []error
+	for _, stream := range s.streams {
+		errs = append(errs, stream.Close())
+	}
+	return errors.Join(errs...)
 }
 
 // answerSlowly returns the response to a query that must be forwarded or must wait, at most limit

@@ -58,6 +58,7 @@ type batchUDP struct {
 
 func (b batchUDP) read(ms []message) (int, error)  { return b.batch.ReadBatch(ms, 0) }
 func (b batchUDP) write(ms []message) (int, error) { return b.batch.WriteBatch(ms, 0) }
+func (b batchUDP) stopReading()                    { plainConn{b.conn}.stopReading() }
 func (b batchUDP) close() error                    { return b.conn.Close() }
 
 func (b batchUDP) writeOne(m message) error {

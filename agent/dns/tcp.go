@@ -18,16 +18,14 @@ import (
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
-// accept serves TCP connections until ctx is done, and waits for them to close.
-func (s *Server) accept(ctx context.Context, listener net.Listener) error {
+// accept accepts TCP connections until ctx is done, serves them until drain is done, and waits for
+// them to close.
+func (s *Server) accept(ctx, drain context.Context, listener net.Listener) error {
 	var group errgroup.Group
-	defer group.Wait() // each connection closes when ctx is done
-	for failures := 0; ; {
+	defer group.Wait()
+	for failures := 0; ctx.Err() == nil; {
 		conn, err := listener.Accept()
-		if ctx.Err() != nil {
-			if err == nil {
-				conn.Close()
-			}
+		if err != nil && ctx.Err() != nil {
 			return nil
 		}
 		if errors.Is(err, net.ErrClosed) {
@@ -49,10 +47,11 @@ func (s *Server) accept(ctx context.Context, listener net.Listener) error {
 		}
 		group.Go(func() error {
 			defer s.releaseConn(client)
-			s.serveTCP(ctx, conn, client)
+			s.serveTCP(drain, conn, client)
 			return nil
 		})
 	}
+	return nil
 }
 
 // acquireConn counts a client's connection, or returns false if a limit is reached.

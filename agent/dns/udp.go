@@ -26,6 +26,7 @@ type batchConn interface {
 	read(ms []message) (int, error)
 	write(ms []message) (int, error) // writes at least one, or returns the error for the first
 	writeOne(m message) error
+	stopReading() // makes the current and all later reads fail; writes still work
 	close() error
 }
 
@@ -48,6 +49,7 @@ func (c plainConn) writeOne(m message) error {
 	return err
 }
 
+func (c plainConn) stopReading() { _ = c.conn.SetReadDeadline(time.Unix(1, 0)) }
 func (c plainConn) close() error { return c.conn.Close() }
 
 const (
@@ -77,14 +79,15 @@ func (b *batch) read(conn batchConn) (int, error) {
 	return n, err
 }
 
-// serveUDP answers queries until ctx is done.
-func (s *Server) serveUDP(ctx context.Context, conn *packetConn, forwards *errgroup.Group) error {
+// serveUDP reads queries until ctx is done, and answers all that it has read. Forwarded queries
+// have time until drain is done.
+func (s *Server) serveUDP(ctx, drain context.Context, conn *packetConn, forwards *errgroup.Group) error {
 	a := newResponder(s.zone, &conn.counts, s.mayRecurse)
 	var b batch
 	failures := 0
-	for {
+	for ctx.Err() == nil {
 		n, err := b.read(conn)
-		if ctx.Err() != nil {
+		if err != nil && ctx.Err() != nil {
 			return nil
 		}
 		if err != nil {
@@ -99,7 +102,7 @@ func (s *Server) serveUDP(ctx context.Context, conn *packetConn, forwards *errgr
 		a.setCatalog(s.config.Catalog())
 		written := 0
 		for i := range n {
-			if s.handlePacket(ctx, a, conn, &b.in[i], &b.out[written], forwards) {
+			if s.handlePacket(drain, a, conn, &b.in[i], &b.out[written], forwards) {
 				written++
 			}
 		}
@@ -112,6 +115,7 @@ func (s *Server) serveUDP(ctx context.Context, conn *packetConn, forwards *errgr
 			from += sent
 		}
 	}
+	return nil
 }
 
 // handlePacket processes one packet and reports whether out holds a response to send. Forwarded
