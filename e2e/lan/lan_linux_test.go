@@ -401,6 +401,28 @@ func TestAddressesChange(t *testing.T) {
 	}
 }
 
+// Each address takes the kernel a moment, so some of many are often still pending when ip exits.
+func TestNewAddressesReceiveAtOnce(t *testing.T) {
+	_, a, _ := pair(t, Config{})
+	var many []netip.Prefix
+	for address := IPv6.Addr().Next(); len(many) < 100; address = address.Next() {
+		many = append(many, netip.PrefixFrom(address, IPv6.Bits()))
+	}
+	for range 20 {
+		check(t, a.Move(many...))
+		var routes []byte
+		check(t, a.Do(func() (err error) {
+			routes, err = os.ReadFile("/proc/thread-self/net/ipv6_route")
+			return err
+		}))
+		for _, own := range many {
+			if !strings.Contains(string(routes), fmt.Sprintf("%x 80", own.Addr().As16())) {
+				t.Fatalf("%s has no local route", own.Addr())
+			}
+		}
+	}
+}
+
 // TestOpenRemovesAbandonedLANs leaves a LAN behind like a killed process, and opens another.
 func TestOpenRemovesAbandonedLANs(t *testing.T) {
 	if os.Getenv("LAN_TEST_DIE") != "" {

@@ -1,6 +1,7 @@
 package lan
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -96,18 +97,16 @@ func (m *Machine) Boot() error {
 
 // configureLocked brings the interfaces up.
 func (m *Machine) configureLocked() error {
-	lines := []string{
+	return m.assignAddressesLocked(
 		"link set lo up",
 		fmt.Sprintf("link set %s address %s mtu %d txqueuelen %d", device, net.HardwareAddr(m.mac[:]), mtu, txQueueLength),
-		"link set " + device + " up",
-	}
-	return m.ip(append(lines, m.addressesLocked()...))
+		"link set "+device+" up",
+	)
 }
 
-// addressesLocked returns the ip commands that assign the addresses. The default routes lead to no
-// gateway.
-func (m *Machine) addressesLocked() []string {
-	var lines []string
+// assignAddressesLocked runs the given ip commands, assigns the addresses, and waits until they
+// receive packets. The default routes lead to no gateway.
+func (m *Machine) assignAddressesLocked(lines ...string) error {
 	for _, own := range m.addrs {
 		duplicates := ""
 		if own.Addr().Is6() {
@@ -121,7 +120,33 @@ func (m *Machine) addressesLocked() []string {
 			lines = append(lines, fmt.Sprintf("route replace %s dev %s", family, device))
 		}
 	}
-	return lines
+	if err := m.ip(lines); err != nil {
+		return err
+	}
+	return m.Do(func() error { return awaitLocalRoutes(m.addrs) })
+}
+
+// awaitLocalRoutes waits for the local route of each IPv6 address, in the calling thread's
+// namespace. The kernel adds it asynchronously, even without duplicate address detection, and drops
+// packets for the address until then.
+func awaitLocalRoutes(addrs []netip.Prefix) error {
+	pending := slices.DeleteFunc(slices.Clone(addrs), func(own netip.Prefix) bool { return own.Addr().Is4() })
+	for deadline := time.Now().Add(time.Minute); len(pending) > 0; {
+		routes, err := os.ReadFile("/proc/thread-self/net/ipv6_route")
+		if err != nil {
+			return err
+		}
+		pending = slices.DeleteFunc(pending, func(own netip.Prefix) bool {
+			return bytes.Contains(routes, fmt.Appendf(nil, "%x 80 ", own.Addr().As16()))
+		})
+		if len(pending) > 0 {
+			if time.Now().After(deadline) {
+				return fmt.Errorf("addresses %v have no local route", pending)
+			}
+			<-time.After(time.Millisecond)
+		}
+	}
+	return nil
 }
 
 func (m *Machine) ip(lines []string) error {
@@ -179,7 +204,7 @@ func (m *Machine) Move(addresses ...netip.Prefix) error {
 	if !m.On() {
 		return nil
 	}
-	return m.ip(append([]string{"addr flush dev " + device + " scope global"}, m.addressesLocked()...))
+	return m.assignAddressesLocked("addr flush dev " + device + " scope global")
 }
 
 // Command returns a command that runs on the host as root. Its PID is that of the program itself.

@@ -62,8 +62,8 @@ func (m *Machine) addRouterLocked() error {
 		kind = "masquerade fully-random"
 	}
 	router := &Machine{Name: m.Name, path: m.routerPath(), addrs: m.outside}
-	lines := append([]string{"link set lo up", "link set " + device + " up", "link set inside up", fmt.Sprintf("addr add %s dev inside", natRouterAddr)}, router.addressesLocked()...)
-	if err := router.ip(lines); err != nil {
+	err = router.assignAddressesLocked("link set lo up", "link set "+device+" up", "link set inside up", fmt.Sprintf("addr add %s dev inside", natRouterAddr))
+	if err != nil {
 		return err
 	}
 	rules := router.Command(context.Background(), "nft", "-f", "-")
