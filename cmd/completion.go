@@ -35,7 +35,8 @@ _cluster() {
     found=("${(@f)$(cluster __complete -- "${(@)words[2,CURRENT]}" 2>/dev/null)}")
     if [[ -n "$found" ]]; then compadd -- "${found[@]}"; else _files; fi
 }
-compdef _cluster cluster
+# As a file in $fpath, this script is itself the function, and runs for the first completion.
+if [[ $funcstack[1] = _cluster ]]; then _cluster "$@"; else compdef _cluster cluster; fi
 `,
 	"fish": `function __cluster_complete
     set -l words (commandline -opc)

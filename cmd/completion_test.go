@@ -3,7 +3,9 @@ package cmd
 import (
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -108,5 +110,24 @@ COMP_WORDS=(cluster job "st"); COMP_CWORD=2; _cluster; printf '%s|' "${COMPREPLY
 				t.Errorf("bash passed %s, %v; want __complete|--|job|st|", out, err)
 			}
 		})
+	}
+}
+
+// The packages install the script as a file in $fpath, which zsh loads on the first Tab.
+func TestZshCompletesOnFirstUseFromFpath(t *testing.T) {
+	if _, err := exec.LookPath("zsh"); err != nil {
+		t.Skip("needs zsh")
+	}
+	script, _ := newSession(t).Run("completion", "zsh")
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "_cluster"), []byte(script), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	const stubs = `cluster() { print -l -- "$@" }; compadd() { shift; print -n -- ${(j:|:)@} }; compdef() { print -n registered }
+fpath=($1); words=(cluster job st); CURRENT=3; `
+	for use, want := range map[string]string{"autoload _cluster; _cluster": "__complete|--|job|st", "source <(<$1/_cluster)": "registered"} {
+		if out, err := exec.Command("zsh", "-fc", stubs+use, "zsh", dir).CombinedOutput(); err != nil || string(out) != want {
+			t.Errorf("%s: got %q, %v; want %q", use, out, err, want)
+		}
 	}
 }
