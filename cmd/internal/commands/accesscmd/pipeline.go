@@ -129,6 +129,8 @@ func (g grant) deployCommand() string {
 		at = "-namespace " + cli.ShellQuote(g.namespace) + " "
 	}
 	switch verb {
+	case "manage": // projects
+		return strings.TrimSpace("cluster up " + at)
 	case "restart":
 		return "cluster job restart " + at + job
 	case "launch":
