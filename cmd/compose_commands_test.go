@@ -13,9 +13,9 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 )
 
-// TestComposeGuideListsWhatIsMissing checks the guide's table. With -rewrite, it writes it first.
+// TestComposeGuideListsWhatIsMissing checks the manual's table. With -rewrite, it writes it first.
 func TestComposeGuideListsWhatIsMissing(t *testing.T) {
-	const page, heading = "docs/guides/compose.md", "## Commands and flags that are missing\n"
+	const page, heading = "docs/reference/compose-commands.md", "## Commands and flags that are missing\n"
 	var rows []cli.Pair
 	for _, u := range cli.ComposeUnsupported {
 		var usages []string

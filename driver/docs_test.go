@@ -49,10 +49,10 @@ func TestManualListsDriverOptions(t *testing.T) {
 	}
 }
 
-// TestManualListsBuiltInRuntimeSupport checks that the container guide covers every docker driver
+// TestManualListsBuiltInRuntimeSupport checks that the manual covers every docker driver
 // option.
 func TestManualListsBuiltInRuntimeSupport(t *testing.T) {
-	page, err := os.ReadFile("../docs/guides/containers.md")
+	page, err := os.ReadFile("../docs/reference/container-runtimes.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,7 @@
 // the images.
 //
 // A difference is either fixed in driver/builtin or driver/container, or listed with its reason in
-// cases.go and in docs/guides/containers.md.
+// cases.go and in docs/reference/container-runtimes.md.
 //
 // saved_image.go has the helpers of another comparison, that of image builds with BuildKit.
 package parity
