@@ -23,7 +23,7 @@ import (
 // The leader marks a node down when three conditions hold: gossip reports it dead, its lease has
 // expired, and neither the leader nor other nodes can open a new connection to it. Gossip alone has
 // false positives under packet loss. Leases alone have more, because TCP backs off exponentially.
-// Together they have almost none; docs/operations/troubleshooting.md lists the timings. Only the
+// Together they have almost none; docs/concepts/failure-detection.md lists the timings. Only the
 // leader decides.
 
 const (

@@ -255,7 +255,7 @@ type HostNetwork struct {
 
 // VolumeBackup schedules automatic backups of the dynamic volumes on this node, like `cluster
 // volume backup`, and verifies each one. If a backup fails, `cluster volume status` shows why. See
-// [Backups](../guides/backups.md#backup-blocks).
+// [Backups](backup-policies.md#backup-blocks).
 type VolumeBackup struct {
 	// The destination: an existing directory, preferably mounted from another host, or
 	// `s3://BUCKET/PREFIX`. All nodes can use the same destination.

@@ -40,11 +40,11 @@ func (l *lifecycle) installKernelWithoutDRBD() {
 	l.run(g, "umount /lib/modules; rm -r /run/modules")
 }
 
-// readWithoutDRBD runs the guide's commands on a secondary, whose journal is as after a power cut.
+// readWithoutDRBD runs the manual's commands on a secondary, whose journal is as after a power cut.
 func (l *lifecycle) readWithoutDRBD() {
-	guide, err := os.ReadFile("../../docs/guides/replicated-volumes.md")
+	guide, err := os.ReadFile("../../docs/reference/replica-recovery.md")
 	l.check(err)
-	_, section, _ := strings.Cut(string(guide), "### Read a replica without DRBD")
+	_, section, _ := strings.Cut(string(guide), "## Read a replica without DRBD")
 	_, script, _ := strings.Cut(section, "```sh\n")
 	script, _, _ = strings.Cut(script, "```")
 	v := l.createSmall("pgdata")

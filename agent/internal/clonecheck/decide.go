@@ -12,7 +12,7 @@ import (
 // Copying a data directory, as when cloning a machine, creates two nodes with one ID. The directory
 // therefore records its location (see datadir.Origin), and a node that finds itself elsewhere
 // searches for the other before it takes part. The search precedes opening Raft and gossip, so they
-// need no special handling. docs/operations/troubleshooting.md describes the cases.
+// need no special handling. docs/concepts/failure-detection.md describes the cases.
 
 const (
 	// searchTimeout limits how long a normal start waits for responses from other nodes.
