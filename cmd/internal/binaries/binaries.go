@@ -1,8 +1,7 @@
-// Package binaries finds and identifies cluster binaries on disk, for installation and upgrades.
+// Package binaries finds, downloads and identifies cluster binaries, for installation and upgrades.
 package binaries
 
 import (
-	"bufio"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -35,8 +34,8 @@ func isClusterBinary(about *debug.BuildInfo) bool {
 	return slices.ContainsFunc(about.Deps, func(m *debug.Module) bool { return m.Path == ModulePath })
 }
 
-// Find returns the binary at path, or the binaries in that directory. These must match a
-// SHA256SUMS file in the directory, if there is one.
+// Find returns the binary at path, or the binaries in that directory. If the directory has a
+// SHA256SUMS file, that must list each binary with its checksum.
 func Find(path string) ([]File, error) {
 	about, err := os.Stat(path)
 	if err != nil {
@@ -50,7 +49,7 @@ func Find(path string) ([]File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read binary: %w", err)
 	}
-	sums, err := readChecksums(filepath.Join(path, "SHA256SUMS"))
+	sums, err := readChecksums(filepath.Join(path, checksumsFile))
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +59,11 @@ func Find(path string) ([]File, error) {
 		if err != nil {
 			continue // the directory also has packages and checksums
 		}
-		if want, ok := sums[e.Name()]; ok && want != b.SHA256 {
+		want, isListed := sums[e.Name()]
+		if sums != nil && !isListed {
+			return nil, fmt.Errorf("read binary %s: SHA256SUMS does not list it: move it out of the directory, or specify the file itself", b.Path)
+		}
+		if isListed && want != b.SHA256 {
 			return nil, fmt.Errorf("read binary %s: the checksum does not match SHA256SUMS: copy the file again", b.Path)
 		}
 		if i := slices.IndexFunc(all, func(o File) bool { return o.OS == b.OS && o.Arch == b.Arch }); i >= 0 {
@@ -117,24 +120,27 @@ func Inspect(path string) (File, error) {
 	return b, nil
 }
 
-// readChecksums parses the output of sha256sum. A missing file yields no checksums.
+// readChecksums returns the checksums in a file, or nil if it does not exist.
 func readChecksums(path string) (map[string]string, error) {
-	f, err := os.Open(path)
+	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read checksums: %w", err)
 	}
-	defer f.Close()
+	return parseChecksums(string(text)), nil
+}
+
+// parseChecksums parses the output of sha256sum, and returns the checksums by file name.
+func parseChecksums(text string) map[string]string {
 	sums := map[string]string{}
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		if sum, name, ok := strings.Cut(lines.Text(), " "); ok {
-			sums[strings.TrimLeft(name, " *")] = strings.ToLower(sum)
+	for line := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
+		if sum, name, ok := strings.Cut(strings.TrimRight(line, "\r\n"), " "); ok {
+			sums[strings.TrimPrefix(strings.TrimLeft(name, " *"), "./")] = strings.ToLower(sum)
 		}
 	}
-	return sums, lines.Err()
+	return sums
 }
 
 // ModulePath is the path of this Go module.

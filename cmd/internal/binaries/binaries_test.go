@@ -1,8 +1,11 @@
 package binaries
 
 import (
+	"crypto/sha256"
 	"debug/buildinfo"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -57,4 +60,40 @@ func TestFindBinariesSkipsNonExecutables(t *testing.T) {
 	if _, err := Find(dir); err == nil || !strings.Contains(err.Error(), "contains no cluster binary") {
 		t.Error(err)
 	}
+}
+
+func TestFindRequiresEachBinaryInTheChecksums(t *testing.T) {
+	// The smallest file with build information: an executable's magic, and the header at offset 16.
+	info := "0123456789abcdef" + "path\t" + ModulePath + "/cmd/cluster\nmod\t" + ModulePath + "\t(devel)\t\n" + "0123456789abcdef"
+	content := binary.AppendUvarint([]byte("\x7fELF............\xff Go buildinf:..................\x00"), uint64(len(info)))
+	content = append(content, info...)
+	sum := fmt.Sprintf("%x", sha256.Sum256(content))
+	for sums, want := range map[string]string{
+		sum + "  agent\n": "",
+		"\ufeff" + strings.ToUpper(sum) + " *agent\r\n": "",
+		sum + "  ./agent":                     "",
+		sum + "  other\n":                     "SHA256SUMS does not list it",
+		"":                                    "SHA256SUMS does not list it",
+		strings.Repeat("0", 64) + "  agent\n": "does not match SHA256SUMS",
+	} {
+		dir := t.TempDir()
+		err := errors.Join(os.WriteFile(filepath.Join(dir, "agent"), content, 0o600), os.WriteFile(filepath.Join(dir, checksumsFile), []byte(sums), 0o600))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Find(dir); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("checksums %q: got %v, want the error %q", sums, err, want)
+		}
+	}
+}
+
+func FuzzParseChecksums(f *testing.F) {
+	f.Add("00ff  cluster\r\n\n0A *./other")
+	f.Fuzz(func(t *testing.T, text string) {
+		for name, sum := range parseChecksums(text) {
+			if !strings.Contains(text, name) || strings.Contains(name, "\n") || strings.ContainsAny(sum, " \n") {
+				t.Errorf("%q has the checksum %q for %q", text, sum, name)
+			}
+		}
+	})
 }

@@ -35,7 +35,7 @@ func Init(app *cli.App) *cli.Command {
 			"`cluster node add`.\n\n" + setupHelp + "\n\n" +
 			"For a host alias without a user, write ssh://ALIAS. With a file name or no argument, this command\n" +
 			"is short for `cluster job init`, to which -docker and -short belong.",
-		Example: "cluster init root@203.0.113.7\ncluster init -binary dist pi@raspberrypi.local\n" +
+		Example: "cluster init root@203.0.113.7\ncluster init -version 1.3.0 pi@raspberrypi.local\n" +
 			"cluster init -advertise eth1 ssh://ubuntu@first.example.com:2222",
 		Flags: slices.Concat(hostFlags, specfile.ExampleJobFlags()),
 		Run: func(c *cli.Context) error {
@@ -76,7 +76,12 @@ func initCluster(c *cli.Context, target string) error {
 		return err
 	}
 	request.Bootstrap, request.Authority = true, login.Authority
-	cfg, err := setupConfig(c)
+	source, err := openBinarySource(c)
+	if err != nil {
+		return err
+	}
+	defer source.close()
+	cfg, err := setupConfig(c, source)
 	if err != nil {
 		return err
 	}

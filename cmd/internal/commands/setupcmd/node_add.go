@@ -42,7 +42,12 @@ func addNodes(c *cli.Context, client *api.Client) error {
 	if err != nil {
 		return err
 	}
-	cfg, err := setupConfig(c)
+	source, err := openBinarySource(c)
+	if err != nil {
+		return err
+	}
+	defer source.close()
+	cfg, err := setupConfig(c, source)
 	if err != nil {
 		return err
 	}

@@ -7,14 +7,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/cmd/internal/binaries"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/commands/setupcmd/sshsetup"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
@@ -27,12 +23,14 @@ const setupHelp = "A host needs Linux, systemd, and root or sudo. It is reached 
 	"applies. For another port, write ssh://USER@HOST:PORT. The host is checked before it is changed,\n" +
 	"and another cluster's data is never overwritten. You can run the command again at any time, for\n" +
 	"example after an interruption or with another -config.\n\n" +
-	"The running binary is installed if it matches the host's architecture. Otherwise pass -binary\n" +
-	"with a Linux build, such as that of `make bin/cluster-linux-arm64`, or a directory of builds."
+	"The running binary is installed if it matches the host's architecture. Otherwise pass -version\n" +
+	"to download a release and verify its signature, or -binary with a Linux build, such as that of\n" +
+	"`make bin/cluster-linux-arm64`."
 
 func setupFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "binary", Usage: "install this `FILE|DIR`; DIR holds one binary per architecture (default: this program)"},
+		&cli.StringFlag{Name: "version", Usage: "download and install the release `VERSION` for each host's architecture"},
 		&cli.StringSliceFlag{Name: "config", KeepSpace: true, Usage: "also install this agent configuration `FILE` in /etc/cluster.d (repeatable)"},
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the node (default: the hostname, made unique)"},
 		&cli.StringFlag{Name: "advertise", Usage: "`ADDRESS` at which other nodes reach the host: an IP address, a hostname or an interface such as eth1"},
@@ -73,19 +71,11 @@ func setupRequest(c *cli.Context) (sshsetup.Request, error) {
 	return r, r.Validate()
 }
 
-func setupConfig(c *cli.Context) (sshsetup.Config, error) {
-	candidates := sync.OnceValue(ownBinaries)
-	if path := c.String("binary"); path != "" {
-		given, err := binaries.Find(path)
-		if err != nil {
-			return sshsetup.Config{}, err
-		}
-		candidates = func() []binaries.File { return given }
-	}
+func setupConfig(c *cli.Context, source *binarySource) (sshsetup.Config, error) {
 	password, err := sudoPasswordSource(c)
 	return sshsetup.Config{
 		SSH:      sshsetup.SSHOptions{ConfigFile: c.String("ssh-config"), IdentityFile: c.String("identity"), Stderr: c.App.Stderr, SudoPassword: password},
-		Binary:   func(arch string) (sshsetup.Binary, error) { return pickBinary(candidates(), arch) },
+		Binary:   func(arch string) (sshsetup.Binary, error) { return source.binary(c, arch) },
 		Progress: func(host sshsetup.Destination, text string) { setupLine(c, "%s: %s", host, text) },
 		Meter: func(from io.Reader) (io.Reader, func()) {
 			bar := transfer.NewProgressBar(c, "uploaded")
@@ -101,42 +91,6 @@ func setupLine(c *cli.Context, format string, args ...any) {
 		return
 	}
 	c.Out.Line(format, args...)
-}
-
-// ownBinaries returns this program, and the binaries for Linux beside it.
-func ownBinaries() (all []binaries.File) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil
-	}
-	if b, err := binaries.Inspect(self); err == nil && runtime.GOOS == "linux" {
-		all = append(all, b)
-	}
-	entries, _ := os.ReadDir(filepath.Dir(self)) // on error, there is only this program
-	for _, entry := range entries {
-		if isLinuxBinaryName(entry.Name()) {
-			if b, err := binaries.Inspect(filepath.Join(filepath.Dir(self), entry.Name())); err == nil && b.Path != self {
-				all = append(all, b)
-			}
-		}
-	}
-	return all
-}
-
-// isLinuxBinaryName matches the files of `make release` and `make bin/cluster-linux-ARCH`.
-func isLinuxBinaryName(name string) bool {
-	released, _ := filepath.Match("cluster_*_linux_*", name)
-	return released || strings.HasPrefix(name, "cluster-linux-")
-}
-
-// pickBinary returns the first binary for linux/arch.
-func pickBinary(all []binaries.File, arch string) (sshsetup.Binary, error) {
-	i := slices.IndexFunc(all, func(b binaries.File) bool { return b.OS == "linux" && b.Arch == arch })
-	if i < 0 {
-		return sshsetup.Binary{}, fmt.Errorf("the host needs a binary for linux/%s: pass one with -binary FILE, or a directory with -binary DIR. "+
-			"To build it, run `make bin/cluster-linux-%[1]s` in the source tree", arch)
-	}
-	return sshsetup.Binary{Path: all[i].Path, SHA256: all[i].SHA256}, nil
 }
 
 // sudoPasswordSource returns a function that supplies the password of -sudo-password-file once per

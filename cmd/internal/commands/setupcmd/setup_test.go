@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/cmd/internal/binaries"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 )
 
@@ -26,6 +25,10 @@ func TestSetupRejectsBadInput(t *testing.T) {
 		"init -config missing.hcl root@host":      "read flag -config",
 		"init -config setup_test.go root@host":    "cannot be installed as",
 		"init -binary setup_test.go root@host":    "not a cluster binary",
+		"init -version 1.2.3 root@host":           "this build has no release key",
+		"init -version latest root@host":          "expected a version such as",
+		"init -version 1.2.3 -binary x root@host": "cannot be combined with -binary",
+		"node add -version 1.2.3 host":            "this build has no release key",
 		"init root@host":                          "install the OpenSSH client",
 		"node add good -- -F":                     "expected USER@HOST",
 		"node add -name x one two":                "one at a time",
@@ -46,15 +49,5 @@ func TestInitWithoutHostWritesJobFile(t *testing.T) {
 		if text, err := os.ReadFile(file); status != exitcode.OK || err != nil || !strings.Contains(string(text), "job \"") {
 			t.Errorf("cluster init %v: status %d, %v:\n%s\nwant status 0 and a job file", args, status, err, out)
 		}
-	}
-}
-
-func TestPickBinaryNeedsLinuxAndTheArchitecture(t *testing.T) {
-	all := []binaries.File{{Path: "mac", OS: "darwin", Arch: "arm64"}, {Path: "pc", OS: "linux", Arch: "amd64"}}
-	if b, err := pickBinary(all, "amd64"); b.Path != "pc" || err != nil {
-		t.Errorf("amd64: %v, %v; want the binary \"pc\"", b, err)
-	}
-	if _, err := pickBinary(all, "arm64"); err == nil || !strings.Contains(err.Error(), "`make bin/cluster-linux-arm64`") {
-		t.Errorf("arm64: %v, want a hint to build the binary", err)
 	}
 }

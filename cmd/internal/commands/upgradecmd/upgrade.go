@@ -20,15 +20,17 @@ import (
 // Command returns `cluster upgrade`.
 func Command(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "upgrade", Short: "perform a rolling upgrade of all nodes", Args: "FILE|DIR", MinArgs: 1, MaxArgs: 1,
+		Name: "upgrade", Short: "perform a rolling upgrade of all nodes", Args: "[FILE|DIR]", MaxArgs: 1,
 		Long: "Each agent is replaced in place while its tasks keep running. The next node is upgraded once the\n" +
 			"previous one is healthy. A node that fails to start rolls back to its previous version, and the\n" +
 			"upgrade stops. Nodes that already run the new version are skipped, so you can rerun an\n" +
 			"interrupted upgrade.\n\n" +
-			"DIR can hold one binary per architecture, as built by `make release`. Run this command on a\n" +
-			"server.",
-		Example: "cluster upgrade dist\ncluster upgrade ./cluster-1.3.0\ncluster upgrade -node edge-7 dist",
+			"With -version, this computer downloads that release for each node's architecture, and verifies\n" +
+			"its signature. Otherwise pass a binary, or a directory with one binary per architecture, as\n" +
+			"built by `make release`. Run this command on a server, or with a login that has full access.",
+		Example: "cluster upgrade -version 1.3.0\ncluster upgrade dist\ncluster upgrade ./cluster-1.3.0\ncluster upgrade -node edge-7 dist",
 		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "version", Usage: "download and install the release `VERSION`, instead of FILE or DIR"},
 			&cli.StringSliceFlag{Name: "node", Usage: "upgrade only the node with this `NAME` or ID (repeatable)"},
 			&cli.DurationFlag{Name: "patience", Value: time.Minute,
 				Usage: "roll back a node that is not healthy after `DURATION` (default: 1m)"},
@@ -49,16 +51,38 @@ type upgradeResult struct {
 	Took time.Duration
 }
 
+// newBinaries returns the binaries of the argument or of -version. The release is nil for the former.
+func newBinaries(c *cli.Context) ([]binaries.File, *binaries.Release, error) {
+	if c.IsSet("version") == c.Args().Present() {
+		return nil, nil, errors.New("upgrade: specify either -version VERSION, or a binary or a directory of binaries")
+	}
+	if c.Args().Present() {
+		builds, err := binaries.Find(c.Args().First())
+		return builds, nil, err
+	}
+	release, err := binaries.OpenRelease(c, c.String("version"))
+	if err != nil {
+		return nil, nil, err
+	}
+	return release.Files, release, nil
+}
+
 func upgradeAll(c *cli.Context, client *api.Client) error {
-	builds, err := binaries.Find(c.Args().First())
+	builds, release, err := newBinaries(c)
 	if err != nil {
 		return err
 	}
+	defer release.Close()
 	nodes, err := upgradeTargets(c, client)
 	if err != nil {
 		return err
 	}
 	todo, err := assignBinaries(nodes, builds)
+	for _, n := range todo {
+		if err == nil && release != nil {
+			err = release.Download(c, n.build)
+		}
+	}
 	if err != nil {
 		return fmt.Errorf("upgrade: nothing was changed: %w", err)
 	}

@@ -149,3 +149,16 @@ func TestHasCaughtUp(t *testing.T) {
 		t.Error("caught up without a leader")
 	}
 }
+
+func TestUpgradeNeedsOneSourceOfBinaries(t *testing.T) {
+	s := clitest.NewSession(t, Command)
+	for line, want := range map[string]string{
+		"upgrade":                     "specify either -version",
+		"upgrade -version 1.2.3 dist": "specify either -version",
+		"upgrade -version 1.2.3":      "this build has no release key",
+	} {
+		if out, status := s.Run(strings.Fields(line)...); status != 1 || !strings.Contains(out, want) {
+			t.Errorf("cluster %s: status %d, want an error with %q:\n%s", line, status, want, out)
+		}
+	}
+}
