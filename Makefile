@@ -8,6 +8,8 @@ VERSION ?=
 # -funcalign=16 saves 0.5 MB of padding between functions.
 LDFLAGS = -s -w -funcalign=16 -X main.version=$(or $(shell .ci/version '$(VERSION)'),$(error cannot determine the version))
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
+GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
+ACTIONLINT := github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 SECONDS ?= 5
 CASES ?= 20000
 SEED ?= 1
@@ -17,7 +19,7 @@ FAULTS ?= 200
 export GOFLAGS += $(shell cat .ci/goflags)
 export CGO_ENABLED ?= 0
 
-.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated storage-sandbox storage-chaos soak soak-growth screenshot churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
+.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated storage-sandbox storage-chaos soak soak-growth screenshot churn chaos bench bench-compare bench-failover check vulncheck check-workflows fuzz properties cross release clean FORCE
 
 build: ## bin/cluster
 	go build -ldflags '$(LDFLAGS)' -o bin/cluster ./cmd/cluster
@@ -111,6 +113,12 @@ check: ## format, vet and staticcheck, tests included
 	done
 	GOWORK=off go list -C examples/script -deps -test >/dev/null # checks that its go.mod is complete
 
+vulncheck: ## reports the known vulnerabilities that the binary can reach; needs the network
+	"$$(.ci/tool $(GOVULNCHECK))" $(FLAGS) ./cmd/cluster
+
+check-workflows: ## checks the GitHub workflows with actionlint
+	"$$(.ci/tool $(ACTIONLINT))" .github/workflows/*.yml
+
 cross: ## type-checks the code for the other platforms
 	go run ./.ci/platforms linux/arm64 linux/arm darwin/arm64 windows/amd64
 
@@ -137,8 +145,8 @@ bench-scale: build ## three servers with thousands of simulated nodes; FLAGS=-h 
 	go build -o bin/scale ./e2e/bench/scale
 	bin/scale $(FLAGS)
 
-release: ## dist/: binaries and packages for amd64, arm64 and armv7, with checksums
-	.ci/release $(VERSION)
+release: ## dist/: binaries, packages, install.sh, notices and checksums, signed with the file RELEASE_KEY
+	RELEASE_KEY='$(patsubst ~/%,$(HOME)/%,$(RELEASE_KEY))' .ci/release $(VERSION)
 
 clean:
 	rm -rf bin dist

@@ -18,6 +18,7 @@ race              ci        780  -     make race on the packages with root tests
 external-project  ci         90  -     the checks of Compose, Git and Kubernetes projects in CLUSTER_RELEASE_CHECKS
 external-names    all       180  idle  the checks of Go names and commands in CLUSTER_RELEASE_CHECKS
 check-peers       all       240  idle  vet and staticcheck on the modules with third-party programs
+workflows         all        10  idle  actionlint on the GitHub workflows
 cross             all       300  idle  type checks for other platforms
 install           all       120  idle  go install of the last commit
 compose-convert   all        60  idle  conversion of the projects in CLUSTER_COMPOSE_CORPUS
@@ -35,6 +36,7 @@ arm64             hosts     180  -     a container on an emulated arm64 kernel
 cgroup-v2         hosts     120  -     driver tests on an emulated kernel with only cgroup v2
 systemd           hosts     240  -     the installation guide and the package, on three hosts
 ssh-setup         hosts     180  -     cluster init and cluster node add, on three hosts
+release           hosts     600  -     make release, twice; install.sh, downloads and the rpm package, on three hosts
 storage           hosts     780  -     faults of a replicated volume, on three hosts with DRBD
 storage-usage     hosts     600  -     operations on replicated volumes; failovers of PostgreSQL and with Docker Engine
 storage-shared    hosts     600  -     shared volumes on NFS and Samba: owners, moves, power cuts, partitions and outages
@@ -109,6 +111,7 @@ stage_check() { make -s check; }
 stage_check_peers() { make -s check MODULES='e2e/acmeserver e2e/discovery'; }
 stage_arbiter() { "$run/testreport" -events "$events" go test -vet=off -timeout 1h ./internal/storage/arbiter -faults 3; }
 stage_conformance() { "$run/testreport" -events "$events" go test -count=1 -vet=off -timeout 30m ./e2e/conformance; }
+stage_workflows() { make -s check-workflows; }
 stage_cross() { make -s cross; }
 stage_install() { .ci/install; }
 stage_fuzz() { make -s fuzz SECONDS=1; }
@@ -188,3 +191,4 @@ stage_reboot() { boot_test ./e2e/hosts TestRollingReboot; }
 stage_storage_stock() { boot_test ./e2e/hosts TestStorageStockKernel; }
 stage_systemd() { .ci/systemd; }
 stage_ssh_setup() { .ci/ssh-setup; }
+stage_release() { .ci/release-test; }

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# Three Debian hosts for .ci/systemd and .ci/ssh-setup: containers with their own root file system,
-# systemd and sshd, on a private bridge. They need root, debootstrap, systemd-nspawn and the host's
+# Three Debian hosts for .ci/systemd, .ci/ssh-setup and .ci/release-test: containers with their own
+# root file system, systemd and sshd, on a private bridge.
+# They need root, debootstrap, systemd-nspawn and the host's
 # configured package source. .ci/rootfs caches the base systems. Everything else is removed, also
 # after a failure.
 # shellcheck source=.ci/debian.sh
@@ -62,6 +63,13 @@ has() { grep -qE -- "$1" || { echo "the output does not match '$1'"; return 1; }
 
 # fails COMMAND…: expects the command to fail. A plain "!" would not trigger set -e.
 fails() { if "$@"; then echo "it should have failed: $*"; return 1; fi; }
+
+# manual TEXT: prints the first shell block of the pages on installation, DNS and releases that contains TEXT.
+manual() {
+	awk -v text="$1" '/^```sh/{block = ""; in_block = 1; next}
+		/^```/{if (in_block && index(block, text)) {printf "%s", block; exit} in_block = 0} in_block{block = block $0 "\n"}' "$top"/docs/{getting-started/install,guides/service-discovery,reference/releases}.md | grep . ||
+		{ echo "the manual has no commands with '$1'" >&2; return 1; }
+}
 
 machines() {
 	local rootfs=$1 n=0 name root

@@ -8,6 +8,7 @@ on:
   schedule:
     - cron: "17 3 * * *"
   workflow_dispatch:
+  workflow_call: # by release.yml
 
 permissions:
   contents: read
@@ -23,20 +24,21 @@ jobs:
       fail-fast: false
       matrix:
         command: >-
-          ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '[".ci/run"]' || '["make test-all", "make test-hosts"]') }}
+          ${{ fromJSON((github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type == 'branch'))
+          && '[".ci/run"]' || '["make test-all", "make test-hosts", "make vulncheck"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the compatibility tests build earlier releases
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v7
         with:
-          go-version-file: go.mod
+          go-version: 1.27.x
+          check-latest: true # for the security fixes in the standard library
           cache: false # .ci/run has its own cache directory
-      - run: sudo install -d -o "$USER" /var/cache/cluster-ci
-      - uses: actions/cache@v4
+      - run: sudo install -d -o "$USER" /var/cache/cluster-ci/{,build,modules,released}
+      - uses: actions/cache@v6
         with:
           path: |
             /var/cache/cluster-ci/build

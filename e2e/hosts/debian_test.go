@@ -53,7 +53,7 @@ func buildPackages(t *testing.T) string {
 	released := vm.RunTool(t, ".ci/released-binary", lastRelease)
 
 	dir := t.TempDir()
-	vm.RunTool(t, ".ci/deb/native", current, filepath.Join(dir, "current.deb"))
-	vm.RunTool(t, ".ci/deb/native", released, filepath.Join(dir, "released.deb"))
+	vm.RunTool(t, ".ci/package/native", current, filepath.Join(dir, "current.deb"))
+	vm.RunTool(t, ".ci/package/native", released, filepath.Join(dir, "released.deb"))
 	return dir
 }

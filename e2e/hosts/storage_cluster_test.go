@@ -103,7 +103,7 @@ func bootGuestsWith(t *testing.T, binary func(*testing.T) string, system vm.Syst
 	tools := filepath.Join(c.dir, "tools")
 	vm.Compile(t, "amd64", "e2e/hosts/recorder", filepath.Join(tools, "recorder"), "build")
 	if system.HasSystemd() {
-		vm.RunTool(t, ".ci/deb/native", c.binary, filepath.Join(tools, "current.deb"))
+		vm.RunTool(t, ".ci/package/native", c.binary, filepath.Join(tools, "current.deb"))
 	} else {
 		vm.RunTool(t, "cp", c.binary, filepath.Join(tools, "cluster"))
 	}
