@@ -21,7 +21,7 @@ import (
 
 const tutorialTimeout = 3 * time.Minute // for one step
 
-var tutorialPages = []string{"tutorial.md", "https-and-backups.md"}
+var tutorialPages = []string{"tutorial.md", "database-failover.md"}
 
 func readTutorial(t *testing.T, page string) []tutorial.Step {
 	t.Helper()
@@ -40,7 +40,7 @@ func TestTutorialBlocks(t *testing.T) {
 }
 
 // TestTutorial runs the blocks of each tutorial in order, and compares their output with the page.
-// That covers HTTPS, which curl verifies against the exported CA, and the restored data. It stops
+// That covers HTTPS, which curl verifies against the exported CA, restored data and an alert. It stops
 // where a page installs DRBD: TestStoragePostgreSQL in e2e/hosts runs those steps.
 //
 // Each host has its own network, mount and UTS namespaces, with a private /etc, /run, /var/lib, /mnt
@@ -52,13 +52,15 @@ func TestTutorialBlocks(t *testing.T) {
 //     built-in runtime.
 //   - postgres:17 and busybox:1.37 are assembled from the installed Debian packages, whatever their
 //     versions, and pushed to the cluster before the first job. Pushed images override the registry.
+//   - ntfy.sh is the real ntfy server on the laptop, with a certificate that all hosts trust.
 func TestTutorial(t *testing.T) {
 	testhost.Slow(t)
 	endToEnd(t)
 	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	_, noCurl := exec.LookPath("curl")
 	_, noBusybox := os.Stat("/usr/share/doc/busybox-static")
-	missing := errors.Join(lan.Missing(), noCurl, noBusybox)
+	_, noNtfy := exec.LookPath("ntfy")
+	missing := errors.Join(lan.Missing(), noCurl, noBusybox, noNtfy)
 	if len(servers) == 0 {
 		missing = errors.Join(missing, errors.New("PostgreSQL is not installed"))
 	}
@@ -78,14 +80,17 @@ func runTutorial(t *testing.T, page, postgresBin string) {
 		if strings.Contains(step.Text, "drbd-utils") {
 			return
 		}
-		if !pushed && (strings.Contains(step.Text, "cluster job run") || strings.Contains(step.Text, "cluster up")) {
+		if !pushed && strings.Contains(step.Text, "cluster up") {
 			hosts.pushImages(t, postgresBin)
 			pushed = true
+		}
+		if strings.Contains(step.Text, "https://ntfy.sh/") {
+			hosts.startNtfy(t)
 		}
 		for _, host := range step.Hosts {
 			start := time.Now()
 			if err := hosts.runStep(t.Context(), host, step); err != nil {
-				why, _ := hosts.run(t.Context(), "laptop", "for job in db web notes-db notes-app; do cluster job why $job 2>/dev/null || :; done")
+				why, _ := hosts.run(t.Context(), "laptop", "cluster why notes || :; cluster problems || :")
 				t.Fatalf("%s:%d on %s:\n%s%v\n%s", page, step.Line, host, step.Text, err, why)
 			}
 			t.Logf("line %d on %s: %v", step.Line, host, time.Since(start).Round(time.Millisecond))
@@ -128,7 +133,10 @@ func bootTutorialHosts(t *testing.T) tutorialFleet {
 		check(err)
 		addresses += fmt.Sprintln(n.Address(), name)
 	}
+	addresses += fmt.Sprintln(f.Named("laptop").Address(), "ntfy.sh")
 	check(os.WriteFile(filepath.Join(dir, "hosts"), []byte(addresses), 0o644))
+	check(exec.Command("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=ntfy.sh",
+		"-addext", "subjectAltName=DNS:ntfy.sh", "-keyout", filepath.Join(dir, "ntfy.key"), "-out", filepath.Join(dir, "ntfy.crt")).Run())
 	for _, n := range f.Nodes() {
 		cmd := n.Any(context.Background(), "unshare", "--mount", "--uts", "sh", filepath.Join(stubs, "boot"), n.Name)
 		cmd.Stderr = os.Stderr
@@ -159,6 +167,18 @@ func (f tutorialFleet) pushImages(t *testing.T, postgresBin string) {
 		cluster image push -file postgres.tar postgres:17
 		cluster image push -file busybox.tar busybox:1.37`, postgresBin)); err != nil {
 		t.Fatalf("push images: %v", err)
+	}
+}
+
+func (f tutorialFleet) startNtfy(t *testing.T) {
+	t.Helper()
+	ntfy, _ := exec.LookPath("ntfy")
+	ntfy, err := filepath.EvalSymlinks(ntfy) // the hosts have their own /usr/local/bin
+	if err == nil {
+		_, err = f.run(t.Context(), "laptop", `sh "$STUBS/ntfy" `+ntfy)
+	}
+	if err != nil {
+		t.Fatalf("start ntfy: %v", err)
 	}
 }
 

@@ -23,7 +23,7 @@ const (
 // They have already joined a cluster, so the steps for the laptop are left to TestTutorial in e2e. They
 // are not servers, so their root user needs a token.
 func (c volumeSteps) followTutorial() {
-	steps, err := tutorial.Read("../../docs/getting-started/tutorial.md")
+	steps, err := tutorial.Read("../../docs/getting-started/database-failover.md")
 	c.check(err)
 	token := strings.TrimSpace(c.cli("acl token create -type management -t {{.SecretID}}"))
 	names, first := strings.NewReplacer("first", "a", "second", "b", "third", "c"), c.named("a")
