@@ -1,8 +1,10 @@
 package work
 
 import (
+	"bytes"
 	"net/http/httptest"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -88,8 +90,10 @@ func TestClockStepAtTheStartOfAShutdownDelayDoesNotExtendIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var stepOnStop atomic.Pointer[allocRunner]
 		// The runner's loop reads this clock after it has looked for a step, and before it sets a deadline.
+		// Other goroutines read it too, and must not touch the runner's fields.
+		isRunnerLoop := func() bool { return bytes.Contains(debug.Stack(), []byte("(*allocRunner).advance(")) }
 		clock := hostclock.Open(hostclock.Config{Path: filepath.Join(t.TempDir(), "clock.json"), Wall: func() time.Time {
-			if r := stepOnStop.Load(); r != nil && r.record().Alloc.ServerTerminal() {
+			if r := stepOnStop.Load(); r != nil && isRunnerLoop() && r.record().Alloc.ServerTerminal() {
 				stepOnStop.Store(nil)
 				r.clockShowed -= int64(11 * time.Hour)
 			}
