@@ -96,8 +96,19 @@ func (di *DiagnosisInput) logsRemedy(a *Allocation, task string) Remedy {
 // allocationNoun matches the noun after the words that precede it in a diagnosis. That spares the errors
 // that a diagnosis quotes, such as "memory allocation failed".
 var allocationNoun = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`\b(?:an|(the|its|one|another|other|earlier|further|unhealthy|more|fewer|no|and|version's|\d+|:)) allocation(s?)\b`)
+	return regexp.MustCompile(`\b(?:an|the|its|one|another|other|earlier|further|unhealthy|more|fewer|no|and|version's|\d+|:) allocations?\b`)
 })
+
+// replaceAllocationNoun replaces "allocation" with a noun that starts with a consonant.
+func replaceAllocationNoun(text, noun string) string {
+	return allocationNoun().ReplaceAllStringFunc(text, func(found string) string {
+		before, plural, _ := strings.Cut(found, " allocation")
+		if before == "an" {
+			before = "a"
+		}
+		return before + " " + noun + plural
+	})
+}
 
 // useProjectTerms rewords a finished diagnosis.
 func (di *DiagnosisInput) useProjectTerms(d *Diagnosis) {
@@ -121,10 +132,7 @@ func (di *DiagnosisInput) useProjectTerms(d *Diagnosis) {
 		if text = replacer.Replace(text); noun == "" {
 			return text
 		}
-		return allocationNoun().ReplaceAllStringFunc(text, func(found string) string {
-			parts := allocationNoun().FindStringSubmatch(found)
-			return cmp.Or(parts[1], "a") + " " + noun + parts[2]
-		})
+		return replaceAllocationNoun(text, noun)
 	}
 	rewordAll := func(texts []string) []string {
 		texts = slices.Clone(texts)

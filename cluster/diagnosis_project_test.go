@@ -105,3 +105,27 @@ func TestRemedyForComposeServiceWithoutRestartPolicy(t *testing.T) {
 		}
 	}
 }
+
+func TestDiagnosisOfComposeServiceOnNodeInMaintenance(t *testing.T) {
+	job := &Job{ID: "shop-db", Type: JobTypeService, Meta: map[string]string{MetaComposeProject: "shop"},
+		TaskGroups: []TaskGroup{{Name: "db", Count: 1, Tasks: []Task{{Name: "db"}}}}}
+	node := &Node{ID: ID{1}, Name: "a", Status: NodeStatusReady, DrainStrategy: &DrainStrategy{}}
+	alloc := &Allocation{ID: ID{2}, Job: job, TaskGroup: "db", NodeID: node.ID, ClientStatus: ClientRunning, DesiredStatus: DesiredRun}
+	d := (&DiagnosisInput{Job: job, Allocs: []*Allocation{alloc}, Nodes: []*Node{node}, InMaintenance: func(ID) bool { return true }}).Diagnose()
+	if want := "node a is in maintenance: replicas that cannot move keep running until its host shuts down"; !slices.Contains(d.Notes, want) {
+		t.Errorf("notes = %q, want %q", d.Notes, want)
+	}
+}
+
+// A diagnosis quotes the errors and output of tasks, so the rewording gets arbitrary text.
+func FuzzReplaceAllocationNoun(f *testing.F) {
+	for _, seed := range []string{"an allocation", "error: allocation failed", "2 allocations: allocations", "memory allocation failed"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		got := replaceAllocationNoun(text, "pod")
+		if added, removed := strings.Count(got, " pod")-strings.Count(text, " pod"), strings.Count(text, " allocation")-strings.Count(got, " allocation"); added != removed {
+			t.Errorf("%q became %q, want one noun in place of each other", text, got)
+		}
+	})
+}

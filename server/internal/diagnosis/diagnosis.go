@@ -2,6 +2,7 @@
 package diagnosis
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -9,6 +10,18 @@ import (
 	"github.com/cluster/cluster/server/internal/maintenance"
 	"github.com/cluster/cluster/server/state"
 )
+
+// Of diagnoses a job for the leader's background tasks. A panic there would crash each new leader in
+// turn, so it becomes a diagnosis that reports the job as unhealthy.
+func Of(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now time.Time) (d *cluster.Diagnosis) {
+	defer func() {
+		if panicValue := recover(); panicValue != nil {
+			d = &cluster.Diagnosis{JobID: job.ID, Namespace: job.Namespace, Version: job.Version, Condition: cluster.ConditionUnhealthy,
+				Text: fmt.Sprintf("%s cannot be diagnosed, which is a bug: %v", job.DisplayName(), panicValue)}
+		}
+	}()
+	return Collect(sn, job, nodes, now).Diagnose()
+}
 
 // Collect gathers the state that a job's diagnosis needs. nodes must be all nodes. extras
 // add data that only the full diagnosis needs, also for the newest child job.

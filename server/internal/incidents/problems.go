@@ -85,7 +85,7 @@ func (o *observer) repeatsFailure(p api.Problem) bool {
 	if job.IsTemplate() || !open && !recent {
 		return open
 	}
-	d := diagnosis.Collect(o.Snapshot, job, slices.Collect(o.Snapshot.Nodes()), o.Now).Diagnose()
+	d := diagnosis.Of(o.Snapshot, job, slices.Collect(o.Snapshot.Nodes()), o.Now)
 	return slices.Contains(failureCauses, d.Code)
 }
 

@@ -43,7 +43,7 @@ func (f *finder) findJobProblems() {
 }
 
 func (f *finder) diagnose(job *cluster.Job) *cluster.Diagnosis {
-	return diagnosis.Collect(f.Snapshot, job, f.nodes, f.Now).Diagnose()
+	return diagnosis.Of(f.Snapshot, job, f.nodes, f.Now)
 }
 
 func jobKey(job *cluster.Job) string { return job.Namespace + "/" + job.ID }

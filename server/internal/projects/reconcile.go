@@ -170,7 +170,7 @@ func (r *reconciler) watch(run *Run, job *cluster.Job) step {
 	case alloc != nil && !alloc.Occupies():
 		return finishing(run, interrupted("%s", r.named(exitReason(alloc))))
 	case alloc == nil && r.reached(run.StartTime.Add(placementTimeout)):
-		d := diagnosis.Collect(r.sn, job, slices.Collect(r.sn.Nodes()), r.now).Diagnose()
+		d := diagnosis.Of(r.sn, job, slices.Collect(r.sn.Nodes()), r.now)
 		return canceling(run, interrupted("no node has taken its job: %s", cmp.Or(buildjob.Pending(d), d.Text)))
 	case r.reached(run.StartTime.Add(runTimeout)):
 		return canceling(run, interrupted("it has not ended within %s", runTimeout))

@@ -95,7 +95,7 @@ func (r *testRun) awaitHealth(ctx context.Context, job *cluster.Job) (a *cluster
 		}
 	}
 	if stored := sn.Job(job.Namespace, job.ID); a == nil && stored != nil {
-		why := buildjob.Pending(diagnosis.Collect(sn, stored, slices.Collect(sn.Nodes()), time.Now()).Diagnose())
+		why := buildjob.Pending(diagnosis.Of(sn, stored, slices.Collect(sn.Nodes()), time.Now()))
 		return nil, fmt.Errorf("it was not placed: %s", cmp.Or(why, "the scheduler has not tried yet"))
 	}
 	return a, err
