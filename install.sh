@@ -8,6 +8,7 @@
 # of this script does nothing.
 {
 set -eu
+umask 022
 
 # `make release` fills these in.
 version=
@@ -16,7 +17,13 @@ public_key=
 project=github.com/cluster/cluster
 url=${CLUSTER_RELEASE_URL:-https://$project/releases/download}
 url=${url%/}/v$version
+source=$(printf %s "$url" | sed 's#://[^/]*@#://#') # for messages: without a password
 dir=${CLUSTER_INSTALL_DIR:-/usr/local/bin}
+case $dir in
+/*) ;;
+\~/*) dir=$HOME/${dir#??} ;;
+*) dir=$PWD/$dir ;;
+esac
 target=${dir%/}/cluster
 work='' staged='' sudo=''
 
@@ -51,9 +58,11 @@ platform() {
 download() {
 	if has curl; then
 		curl -fsSL --connect-timeout 30 --speed-limit 1 --speed-time 60 --max-filesize 1073741824 -o "$work/$1" "$url/$1"
-	else
+	elif wget --version >/dev/null 2>&1; then
 		wget -q -T 60 -O "$work/$1" "$url/$1"
-	fi || fail "cannot download $url/$1: check the network, or set CLUSTER_RELEASE_URL to a mirror"
+	else # BusyBox, of which some builds crash on -T
+		wget -q -O "$work/$1" "$url/$1"
+	fi || fail "cannot download $source/$1: check the network and the free space in ${work%/*}, or set CLUSTER_RELEASE_URL to a mirror"
 }
 
 checksum() { openssl dgst -sha256 -r <"$1" | cut -d ' ' -f 1; }
@@ -64,17 +73,22 @@ signed_checksum() {
 	download SHA256SUMS.sig
 	printf '%s\n' '-----BEGIN PUBLIC KEY-----' "$public_key" '-----END PUBLIC KEY-----' | fold -w 64 >"$work/key.pem"
 	openssl dgst -sha256 -verify "$work/key.pem" -signature "$work/SHA256SUMS.sig" "$work/SHA256SUMS" >/dev/null 2>&1 ||
-		fail "the signature of $url/SHA256SUMS is not valid, so the release may have been altered: nothing was installed"
+		fail "the signature of $source/SHA256SUMS is not valid, so the release may have been altered: nothing was installed"
 	awk -v name="$1" '$2 == name {print $1}' "$work/SHA256SUMS" | grep . ||
-		fail "the release at $url does not contain $1: nothing was installed"
+		fail "the release at $source does not contain $1: nothing was installed"
 }
+
+# contains FILE TEXT searches a binary file. The grep of BusyBox would stop at each line's first NUL.
+contains() { LC_ALL=C tr '\000' '\n' <"$1" | LC_ALL=C grep -aF "$2" >/dev/null; }
 
 # check_target refuses to replace another program, or the binary of a node.
 check_target() {
 	[ -e "$target" ] || return 0
-	[ -f "$target" ] && grep -qF "$project" "$target" ||
+	[ -f "$target" ] && contains "$target" 'Go buildinf:' && contains "$target" "$project" ||
 		fail "$target is another program: move it away, or set CLUSTER_INSTALL_DIR to another directory"
-	if grep -qsF "ExecStart=$target agent" /etc/systemd/system/cluster.service /usr/lib/systemd/system/cluster.service; then
+	agent=$(sed -n 's/^ExecStart=\([^ ]*\) agent.*/\1/p' /etc/systemd/system/cluster.service /usr/lib/systemd/system/cluster.service 2>/dev/null | head -n 1)
+	# shellcheck disable=SC3013 # all shells have -ef, and it is in POSIX since 2024
+	if [ "$agent" -ef "$target" ]; then
 		fail "this host's agent runs $target: upgrade it with \`cluster upgrade -version $version\`, or set CLUSTER_INSTALL_DIR to install only the CLI"
 	fi
 }
@@ -88,7 +102,7 @@ install_binary() {
 		sudo mkdir -p "$dir"
 	fi
 	staged=$($sudo mktemp "$dir/.cluster.XXXXXX")
-	$sudo cp "$1" "$staged"
+	$sudo cp "$1" "$staged" || fail "cannot write to $dir: check its free space; nothing was installed"
 	$sudo chmod 755 "$staged"
 	"$staged" version >/dev/null || fail "the binary does not run in $dir on this host: nothing was installed"
 	$sudo mv -f "$staged" "$target"
@@ -118,7 +132,7 @@ check_target
 echo "Downloading $name"
 download "$name"
 [ "$(checksum "$work/$name")" = "$expected" ] ||
-	fail "$url/$name does not match its signed checksum, so it is damaged or was altered: nothing was installed"
+	fail "$source/$name does not match its signed checksum, so it is damaged or was altered: nothing was installed"
 install_binary "$work/$name"
 printf 'Installed cluster %s in %s.\n' "$version" "$dir"
 print_next_steps

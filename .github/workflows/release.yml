@@ -30,15 +30,22 @@ jobs:
           go-version: 1.27.x
           check-latest: true
           cache: false # a release is built from source alone
-      - name: Build and sign
+      # The build runs third-party tools, so it gets only the public key.
+      - name: Derive the public key
         env:
           KEY: ${{ secrets.RELEASE_KEY }}
         run: |
           [ -n "$KEY" ] || { echo "The secret RELEASE_KEY is not set: see CONTRIBUTING.md"; exit 1; }
-          trap 'rm -f "$RUNNER_TEMP/key.pem"' EXIT
-          (umask 077; printf '%s\n' "$KEY" >"$RUNNER_TEMP/key.pem")
-          env -u KEY make release VERSION="$GITHUB_REF_NAME" RELEASE_KEY="$RUNNER_TEMP/key.pem"
-          test -s dist/SHA256SUMS.sig
+          printf '%s\n' "$KEY" | openssl pkey -pubout -out "$RUNNER_TEMP/public.pem"
+      - name: Build
+        run: make release VERSION="$GITHUB_REF_NAME" RELEASE_KEY="$RUNNER_TEMP/public.pem"
+      - name: Sign
+        env:
+          KEY: ${{ secrets.RELEASE_KEY }}
+        working-directory: dist
+        run: |
+          openssl dgst -sha256 -sign <(printf '%s\n' "$KEY") -out SHA256SUMS.sig SHA256SUMS
+          openssl dgst -sha256 -verify release-key.pem -signature SHA256SUMS.sig SHA256SUMS
       - name: Publish
         env:
           GH_TOKEN: ${{ github.token }}

@@ -132,12 +132,37 @@ func TestInstallScriptRefusesBadFiles(t *testing.T) {
 }
 
 func TestInstallScriptKeepsAnotherProgram(t *testing.T) {
-	h := newInstallHost(t)
-	h.preinstall(t, "Graphviz has a program of this name")
-	if out, err := h.run(t); err == nil || !strings.Contains(out, "is another program") {
-		t.Errorf("%v, want an error about the other program:\n%s", err, out)
+	for _, content := range []string{"Graphviz has a program of this name", "#!/bin/sh\nexec go run " + ModulePath + "/cmd/cluster\n"} {
+		h := newInstallHost(t)
+		h.preinstall(t, content)
+		if out, err := h.run(t); err == nil || !strings.Contains(out, "is another program") {
+			t.Errorf("%v, want an error about the other program:\n%s", err, out)
+		}
+		h.expectBinary(t, content)
 	}
-	h.expectBinary(t, "Graphviz has a program of this name")
+}
+
+func TestInstallScriptCreatesAReadableDirectory(t *testing.T) {
+	for _, dir := range []string{"new", "~/new"} {
+		h := newInstallHost(t)
+		cmd := h.command("umask 077\n" + h.script(t))
+		cmd.Dir, cmd.Env = h.root, append(cmd.Env, "HOME="+h.root, "CLUSTER_INSTALL_DIR="+dir)
+		if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "/with space/new to the front of your PATH") {
+			t.Fatalf("%s: %v, want advice with the absolute path:\n%s", dir, err, out)
+		}
+		if info, err := os.Stat(filepath.Join(h.root, "new")); err != nil || info.Mode().Perm() != 0o755 {
+			t.Errorf("%s: got %v, %v; want mode 0755", dir, info, err)
+		}
+	}
+}
+
+func TestInstallScriptOmitsTheMirrorsPassword(t *testing.T) {
+	h := newInstallHost(t)
+	h.server.url = strings.Replace(h.server.url, "://", "://user:secret@", 1)
+	delete(h.server.files, amd64Binary)
+	if out, err := h.run(t); err == nil || !strings.Contains(out, "cannot download") || strings.Contains(out, "secret") {
+		t.Errorf("%v, want an error without the password:\n%s", err, out)
+	}
 }
 
 func TestInstallScriptKeepsTheOldBinaryIfTheNewOneDoesNotRun(t *testing.T) {

@@ -43,7 +43,7 @@ var signingKeys = sync.OnceValue(func() (keys [2]*rsa.PrivateKey) {
 })
 
 func fakeBinary(platform string) string {
-	return "#!/bin/sh\n# " + ModulePath + "\necho " + platform + "\n"
+	return "#!/bin/sh\n# Go buildinf: " + ModulePath + "\necho " + platform + "\n"
 }
 
 func newReleaseServer(t *testing.T) *releaseServer {
