@@ -73,6 +73,7 @@ const (
 	ProblemSyncWaiting         ProblemCode = "sync-waiting"
 	ProblemImageUpdate         ProblemCode = "image-update"
 	ProblemImageCheckFailed    ProblemCode = "image-check-failed"
+	ProblemInternalError       ProblemCode = "internal-error"
 )
 
 // Severity is how urgent a problem is.

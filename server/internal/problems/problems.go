@@ -43,27 +43,52 @@ type finder struct {
 }
 
 // Find returns the problems in the order of api.ProblemList.
-func Find(in Input) []api.Problem {
+func Find(in Input) []api.Problem { return find(in, findSteps) }
+
+func find(in Input, steps []findStep) []api.Problem {
 	f := &finder{Input: in, nodes: slices.Collect(in.Snapshot.Nodes()), down: map[cluster.ID]time.Time{}}
-	f.findDownNodes() // first, because other problems refer to these
-	f.findQuorumRisk()
-	f.findMaintenanceProblems()
-	f.findHostFaults()
-	f.findFailedHostChecks()
-	f.findReplicaProblems()
-	f.findShareProblems()
-	f.findVolumeProblems()
-	f.findLocalBackups()
-	f.findVolumesLeftBehind()
-	f.findJobProblems()
-	f.findBlockedDrains()
-	f.findProjectProblems()
-	f.findImageLimit()
-	f.findRouteOverlaps()
-	f.findRefusedRoutes()
-	f.findCertificateProblems()
-	f.findFailingChannels()
+	for _, step := range steps {
+		f.run(step)
+	}
 	return f.silence(sortByCause(f.found))
+}
+
+type findStep struct {
+	name string
+	find func(*finder)
+}
+
+var findSteps = []findStep{
+	{"nodes", (*finder).findDownNodes}, // first, because other problems refer to these
+	{"quorum", (*finder).findQuorumRisk},
+	{"maintenance", (*finder).findMaintenanceProblems},
+	{"hosts", (*finder).findHostFaults},
+	{"networks", (*finder).findFailedHostChecks},
+	{"replicas", (*finder).findReplicaProblems},
+	{"shares", (*finder).findShareProblems},
+	{"volumes", (*finder).findVolumeProblems},
+	{"backups", (*finder).findLocalBackups},
+	{"volumes-left-behind", (*finder).findVolumesLeftBehind},
+	{"jobs", (*finder).findJobProblems},
+	{"drains", (*finder).findBlockedDrains},
+	{"projects", (*finder).findProjectProblems},
+	{"images", (*finder).findImageLimit},
+	{"route-overlaps", (*finder).findRouteOverlaps},
+	{"routes", (*finder).findRefusedRoutes},
+	{"certificates", (*finder).findCertificateProblems},
+	{"notifications", (*finder).findFailingChannels},
+}
+
+// run turns a panic into a problem. All servers have the same state, so it would otherwise crash each
+// new leader in turn. The panic's value is left out, because it can quote a job of any namespace.
+func (f *finder) run(step findStep) {
+	defer func() {
+		if recover() != nil {
+			f.add(step.name, api.Problem{Code: api.ProblemInternalError, Severity: api.SeverityWarning, Title: "The problem list is incomplete",
+				Detail: fmt.Sprintf("the check %q failed because of a bug", step.name), Remedy: "Report the bug, with your version", Command: "cluster version"})
+		}
+	}()
+	step.find(f)
 }
 
 // add adds a problem. Its ID is its code and key, unless it has one.

@@ -406,3 +406,18 @@ func TestLaunchThatWaitsForANodeBlocksLaterOnes(t *testing.T) {
 		t.Errorf("detail %q, command %q; want the waiting launch", p.Detail, p.Command)
 	}
 }
+
+func TestPanicInOneCheckIsReportedWithTheOtherProblems(t *testing.T) {
+	c := newTestCluster(t)
+	c.Channels = []api.Channel{{Name: "phone", Error: "connection refused"}}
+	broken := findStep{"broken", func(*finder) { panic("job secret-name") }}
+	found := find(c.Input, append([]findStep{broken}, findSteps...))
+	got := describe(found)
+	slices.Sort(got)
+	if want := []string{"internal-error warning", "notification-failed warning"}; !slices.EqualFunc(got, want, strings.HasPrefix) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if text := fmt.Sprint(found); !strings.Contains(text, `"broken"`) || strings.Contains(text, "secret-name") {
+		t.Errorf("got %s, want the name of the check, and not the panic's value", text)
+	}
+}
