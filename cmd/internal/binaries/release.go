@@ -113,10 +113,10 @@ func parseReleaseKey(encoded string) (*rsa.PublicKey, error) {
 // signedChecksums returns the release's checksums by file name, if their signature is valid.
 func (r *Release) signedChecksums(ctx context.Context, key *rsa.PublicKey) (map[string]string, error) {
 	var text, signature bytes.Buffer
-	if err := download(ctx, r.url.JoinPath(checksumsFile), &text, maxChecksumsSize); err != nil {
+	if err := download(ctx, http.DefaultClient, r.url.JoinPath(checksumsFile), &text, maxChecksumsSize); err != nil {
 		return nil, err
 	}
-	if err := download(ctx, r.url.JoinPath(signatureFile), &signature, maxChecksumsSize); err != nil {
+	if err := download(ctx, http.DefaultClient, r.url.JoinPath(signatureFile), &signature, maxChecksumsSize); err != nil {
 		return nil, err
 	}
 	digest := sha256.Sum256(text.Bytes())
@@ -146,7 +146,7 @@ func (r *Release) download(ctx context.Context, f File, progress func(bytes int)
 		return fmt.Errorf("download %s: %w", from.Redacted(), err)
 	}
 	sum := sha256.New()
-	err = download(ctx, from, io.MultiWriter(partial, sum, progressWriter(progress)), maxBinarySize)
+	err = download(ctx, http.DefaultClient, from, io.MultiWriter(partial, sum, progressWriter(progress)), maxBinarySize)
 	if err := errors.Join(err, partial.Close()); err != nil {
 		return err
 	}
@@ -173,26 +173,26 @@ func (w progressWriter) Write(p []byte) (int, error) {
 }
 
 // download copies a file of at most limit bytes.
-func download(ctx context.Context, from *url.URL, to io.Writer, limit int64) error {
+func download(ctx context.Context, client *http.Client, from *url.URL, to io.Writer, limit int64) error {
 	errStalled := fmt.Errorf("the server sent nothing for %s: try again", stallTimeout)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stall := time.AfterFunc(stallTimeout, func() { cancel(errStalled) })
 	defer stall.Stop()
 
-	err := copyResponse(ctx, from, io.MultiWriter(to, progressWriter(func(int) { stall.Reset(stallTimeout) })), limit)
+	err := copyResponse(ctx, client, from, io.MultiWriter(to, progressWriter(func(int) { stall.Reset(stallTimeout) })), limit)
 	if err != nil {
 		return fmt.Errorf("download %s: %w", from.Redacted(), cmp.Or(context.Cause(ctx), err))
 	}
 	return nil
 }
 
-func copyResponse(ctx context.Context, from *url.URL, to io.Writer, limit int64) error {
+func copyResponse(ctx context.Context, client *http.Client, from *url.URL, to io.Writer, limit int64) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, from.String(), nil)
 	if err != nil {
 		return err
 	}
-	response, err := http.DefaultClient.Do(request)
+	response, err := client.Do(request)
 	if failure, ok := errors.AsType[*url.Error](err); ok {
 		return fmt.Errorf("%w: check the network, or set CLUSTER_RELEASE_URL to a mirror", failure.Err)
 	} else if err != nil {

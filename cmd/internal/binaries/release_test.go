@@ -13,12 +13,15 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // releaseServer serves a signed release of version 1.2.3. Its binaries are shell scripts.
@@ -222,6 +225,23 @@ func TestReleaseRefusesOversizedFiles(t *testing.T) {
 	if err := downloadAMD64(t.Context(), t, s); err == nil || !strings.Contains(err.Error(), "larger than 1 MiB") {
 		t.Errorf("endless response: got %v, want an error with the limit", err)
 	}
+}
+
+func TestDownloadTimesOutOnlyWhileTheServerSendsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := httptest.NewTestServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			for _, pause := range []time.Duration{stallTimeout - time.Second, stallTimeout - time.Second, stallTimeout + time.Second} {
+				time.Sleep(pause) // on the fake clock
+				io.WriteString(w, "x")
+				w.(http.Flusher).Flush()
+			}
+		}))
+		var received strings.Builder
+		err := download(t.Context(), server.Client(), &url.URL{Scheme: "http", Host: "example.com"}, &received, 10)
+		if received.String() != "xx" || err == nil || !strings.Contains(err.Error(), "sent nothing for 1m0s") {
+			t.Errorf("got %q and %v, want two bytes and a timeout", &received, err)
+		}
+	})
 }
 
 func TestReleaseChecksItsInputBeforeAnyRequest(t *testing.T) {
