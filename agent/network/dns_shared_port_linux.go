@@ -83,7 +83,7 @@ func (s *SharedDNSPort) Remove() error {
 
 func (s *SharedDNSPort) write(addresses []netip.Addr) error {
 	t := &s.table
-	conn, err := t.replace(0)
+	conn, err := t.replace()
 	if err != nil {
 		return err
 	}

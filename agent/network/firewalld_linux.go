@@ -6,16 +6,12 @@ package network
 import (
 	"bytes"
 	"fmt"
-	"math/bits"
 	"slices"
 	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 )
-
-// tableOwnerFlag is NFT_TABLE_F_OWNER.
-const tableOwnerFlag = 2
 
 func hasFirewalld(chains []foreignChain) bool {
 	return slices.ContainsFunc(chains, func(c foreignChain) bool { return c.Table == "firewalld" })
@@ -28,7 +24,7 @@ func isFirewalldOwner(conn *nftables.Conn) (bool, error) {
 		return false, fmt.Errorf("list firewall tables: %w", err)
 	}
 	return slices.ContainsFunc(tables, func(t *nftables.Table) bool {
-		return t.Name == "firewalld" && (t.Flags|bits.ReverseBytes32(t.Flags))&tableOwnerFlag != 0 // the library does not convert the byte order
+		return t.Name == "firewalld" && t.Flags&nftables.TableFlagOwner != 0
 	}), nil
 }
 

@@ -81,7 +81,7 @@ func (t *fixedAddressTable) apply(want map[elementKey]elementValue, subnets []me
 }
 
 func (t *fixedAddressTable) write(want map[elementKey]elementValue, subnets []memberSubnet) error {
-	conn, err := t.replace(len(want) + 4*len(subnets)) // a rule takes as much space as a few elements
+	conn, err := t.replace()
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func writeOwnFixedAddresses(namespace string, r networkRecord) error {
 	}
 	write := func(inbound bool) error {
 		t, actual := nftTable{name: fixedAddressTableName}, r.Addresses[0]
-		conn, err := t.replace(0)
+		conn, err := t.replace()
 		if err != nil {
 			return err
 		}

@@ -150,15 +150,3 @@ func (c *policyCompiler) memberSet(m *Membership, selectors []cluster.NetworkPee
 	}
 	return name
 }
-
-// numRules returns an upper estimate of the table's rules, chains and sets.
-func (g *groupPolicies) numRules() int {
-	n := 2 * len(g.sets)
-	for _, p := range g.allocs {
-		n += 16 + len(p.nodePorts)
-		for _, rule := range slices.Concat(p.ingress, p.egress) {
-			n += 4 + len(rule.ports) + len(rule.ranges)
-		}
-	}
-	return n
-}

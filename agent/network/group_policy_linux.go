@@ -45,7 +45,7 @@ func (n *Networks) syncGroupPoliciesLocked() error {
 }
 
 func (t *groupPolicyTable) write(want *groupPolicies) error {
-	conn, err := t.replace(len(want.elements) + elementsPerRule*want.numRules())
+	conn, err := t.replace()
 	if err != nil {
 		return err
 	}

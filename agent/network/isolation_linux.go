@@ -108,7 +108,7 @@ func (n *Networks) syncIsolationLocked() error {
 }
 
 func (t *isolationTable) write(want map[elementKey]elementValue) error {
-	conn, err := t.replace(len(want) + 6*elementsPerRule*t.numDomains)
+	conn, err := t.replace()
 	if err != nil {
 		return err
 	}

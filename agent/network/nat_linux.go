@@ -38,7 +38,7 @@ func (t *natTable) apply(want map[elementKey]elementValue) error {
 
 func (t *natTable) write(want map[elementKey]elementValue) error {
 	t.written = nil
-	conn, err := t.replace(len(want))
+	conn, err := t.replace()
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
-	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/agent/internal/firewall"
@@ -28,9 +27,9 @@ type nftTable struct {
 }
 
 // replace starts a transaction that rewrites the whole table without affecting open connections.
-// Nothing happens until the returned connection is flushed. numElements is an estimate.
-func (t *nftTable) replace(numElements int) (*nftables.Conn, error) {
-	conn, err := newNFTConn(numElements)
+// Nothing happens until the returned connection is flushed.
+func (t *nftTable) replace() (*nftables.Conn, error) {
+	conn, err := nftables.New()
 	if err != nil {
 		return nil, err
 	}
@@ -42,23 +41,6 @@ func (t *nftTable) replace(numElements int) (*nftables.Conn, error) {
 	return conn, nil
 }
 
-// largeBatch is the number of elements from which the default socket buffer may be too small.
-const largeBatch = 1000
-
-// newNFTConn returns an nftables connection whose buffer fits a transaction of numElements.
-func newNFTConn(numElements int) (*nftables.Conn, error) {
-	const each = 256 // maximum bytes per element
-	if numElements < largeBatch {
-		return nftables.New()
-	}
-	return nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error {
-		return errors.Join(c.SetWriteBuffer(numElements*each), c.SetReadBuffer(numElements*each))
-	}))
-}
-
-// elementsPerRule is the number of elements that take as much buffer space as a rule and its acknowledgment.
-const elementsPerRule = 16
-
 // HasNftables reports whether the kernel has nftables, without changing any rule.
 func HasNftables() bool {
 	_, err := new(nftables.Conn).ListTables()
@@ -67,7 +49,7 @@ func HasNftables() bool {
 
 // remove deletes the table. A missing table or a kernel without nftables is not an error.
 func (t *nftTable) remove() error {
-	conn, err := t.replace(0)
+	conn, err := t.replace()
 	if err != nil {
 		return err
 	}
@@ -186,10 +168,12 @@ func (t *nftTable) update(have, want map[elementKey]elementValue) (err error) {
 	if len(gone)+len(added) == 0 {
 		return nil
 	}
-	conn, err := t.connForUpdate(len(gone) + len(added))
-	if err != nil {
-		return err
+	if t.updateConn == nil {
+		if t.updateConn, err = nftables.New(nftables.AsLasting()); err != nil {
+			return err
+		}
 	}
+	conn := t.updateConn
 	defer func() {
 		if err != nil { // unsent or unread messages would leak into the next update
 			t.closeConn()
@@ -202,17 +186,6 @@ func (t *nftTable) update(have, want map[elementKey]elementValue) (err error) {
 		return err
 	}
 	return conn.Flush()
-}
-
-// connForUpdate returns the connection to use for an update of numElements.
-func (t *nftTable) connForUpdate(numElements int) (conn *nftables.Conn, err error) {
-	if numElements >= largeBatch {
-		return newNFTConn(numElements)
-	}
-	if t.updateConn == nil {
-		t.updateConn, err = nftables.New(nftables.AsLasting())
-	}
-	return t.updateConn, err
 }
 
 // closeConn closes the update connection. The table remains.

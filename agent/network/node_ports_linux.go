@@ -153,13 +153,7 @@ func (t *nodePortTable) clear() error {
 }
 
 func (t *nodePortTable) write(want map[elementKey]elementValue, restricted []NodePort, subnet cluster.Subnet) error {
-	numRules := 0
-	for _, p := range restricted {
-		for _, b := range p.Backends {
-			numRules += 3 + len(b.From)
-		}
-	}
-	conn, err := t.replace(len(want) + elementsPerRule*numRules)
+	conn, err := t.replace()
 	if err != nil {
 		return err
 	}

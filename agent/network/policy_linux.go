@@ -78,7 +78,7 @@ func (p *policyTable) clear() error {
 }
 
 func (p *policyTable) write(want map[elementKey]elementValue) error {
-	conn, err := p.replace(len(want))
+	conn, err := p.replace()
 	if err != nil {
 		return err
 	}

@@ -195,7 +195,7 @@ func TestOperatorRulesKeepPrecedence(t *testing.T) {
 			})
 			host.command("sh", "-ec", strings.ReplaceAll("$x -w 60 -P FORWARD DROP; $x -w 60 -A FORWARD -i cl-+ -p tcp --dport 81 -j DROP; $x -w 60 -A INPUT -i cl-+ -j ACCEPT", "$x", x))
 			mine := nftTable{name: "mine"} // contains the rule that the log recommends
-			conn, err := mine.replace(0)
+			conn, err := mine.replace()
 			check(t, err)
 			chain := mine.addChain(conn, "FORWARD", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
 			mine.addRule(conn, chain, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, "cl-*"), verdictExpr(expr.VerdictAccept, ""))
@@ -265,7 +265,7 @@ func TestCoexistsWithFirewalld(t *testing.T) {
 	host := newTestHost(t)
 	t.Cleanup(host.flushRules)
 	foreign := nftTable{name: "firewalld"}
-	conn, err := foreign.replace(0)
+	conn, err := foreign.replace()
 	check(t, err)
 	for name, hook := range map[string]*nftables.ChainHook{"filter_FORWARD": nftables.ChainHookForward, "filter_INPUT": nftables.ChainHookInput} {
 		c := foreign.addChain(conn, name, nftables.ChainTypeFilter, hook, nftables.ChainPriorityRef(10))

@@ -103,7 +103,7 @@ func (n *Networks) syncServicesLocked() error {
 // write rewrites the whole table. All given services must be additions.
 func (s *serviceTable) write(all [][2]ServiceVIP) error {
 	_, want := diffElements(all, s.salt)
-	conn, err := s.replace(len(want))
+	conn, err := s.replace()
 	if err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (s *serviceTable) addExpiring(set string, addresses []netip.Addr) error {
 	if len(addresses) == 0 {
 		return nil
 	}
-	conn, err := newNFTConn(len(addresses))
+	conn, err := nftables.New()
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@ package network
 // probeHash returns an error unless the kernel accepts the rule that sticky ports need. It leaves no table.
 func probeHash() error {
 	t := nftTable{name: "cluster_probe"}
-	conn, err := t.replace(0)
+	conn, err := t.replace()
 	if err != nil {
 		return err
 	}

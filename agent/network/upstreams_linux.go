@@ -40,7 +40,7 @@ func writeUpstreamRules(namespace string, s Spec) error {
 			}
 		}
 		r := nftTable{name: upstreamTableName}
-		conn, err := r.replace(0)
+		conn, err := r.replace()
 		if err != nil {
 			return err
 		}
