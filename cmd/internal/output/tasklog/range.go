@@ -79,32 +79,50 @@ func RangeFromFlags(c *cli.Context) (*Range, error) {
 	if !searches && !c.Bool("timestamps") {
 		return nil, nil
 	}
-	r, now := &Range{until: noUntil, timestamps: c.Bool("timestamps"), searches: searches}, c.App.Now()
+	r := &Range{timestamps: c.Bool("timestamps"), searches: searches}
+	var err error
 	if text := c.String("grep"); text != "" {
-		var err error
 		if r.grep, err = regexp.Compile(text); err != nil {
 			return nil, fmt.Errorf("read flag -grep: %w; put a backslash before a special character to search for it", err)
 		}
 	}
-	for _, flag := range []struct {
-		name string
-		into *int64
-	}{{"since", &r.since}, {"until", &r.until}} {
-		text := c.String(flag.name)
-		if text == "" {
-			continue
-		}
-		at, err := ParseTime(text, now)
-		if err != nil {
-			return nil, fmt.Errorf("read flag -%s %q: %w", flag.name, cli.TruncateInput(text), err)
-		}
-		*flag.into = at
-	}
-	if r.since > r.until {
-		return nil, fmt.Errorf("read logs: -since (%s) is later than -until (%s): swap them",
-			time.Unix(0, r.since).UTC().Format(time.RFC3339), time.Unix(0, r.until).UTC().Format(time.RFC3339))
+	if r.since, r.until, err = parseBounds(c.String("since"), c.String("until"), c.App.Now()); err != nil {
+		return nil, err
 	}
 	return r, nil
+}
+
+// parseBounds parses -since and -until, which can be empty.
+func parseBounds(sinceText, untilText string, now time.Time) (since, until int64, err error) {
+	until = noUntil
+	if sinceText != "" {
+		if since, err = ParseTime(sinceText, now); err != nil {
+			return 0, 0, fmt.Errorf("read flag -since %q: %w", cli.TruncateInput(sinceText), err)
+		}
+	}
+	if untilText != "" {
+		if until, err = ParseTime(untilText, now); err != nil {
+			return 0, 0, fmt.Errorf("read flag -until %q: %w", cli.TruncateInput(untilText), err)
+		}
+	}
+	if today, ok := parseTimeOfDay(untilText, now); ok && until < since && today.UnixNano() >= since {
+		until = today.UnixNano() // the range has not ended yet
+	}
+	if since > until {
+		return 0, 0, fmt.Errorf("read logs: -since (%s) is later than -until (%s): swap them",
+			time.Unix(0, since).UTC().Format(time.RFC3339), time.Unix(0, until).UTC().Format(time.RFC3339))
+	}
+	return since, until, nil
+}
+
+// parseTimeOfDay returns a time such as 04:30 on the date of now.
+func parseTimeOfDay(text string, now time.Time) (time.Time, bool) {
+	for _, layout := range []string{"15:04", "15:04:05"} {
+		if t, err := time.Parse(layout, strings.TrimSpace(text)); err == nil {
+			return time.Date(now.Year(), now.Month(), now.Day(), t.Hour(), t.Minute(), t.Second(), 0, now.Location()), true
+		}
+	}
+	return time.Time{}, false
 }
 
 // unixTimestamp needs nine digits, so that a duration without its unit is an error.
@@ -127,14 +145,11 @@ func ParseTime(text string, now time.Time) (int64, error) {
 	if ago.Set(text) == nil {
 		return clamp(now.Add(-time.Duration(ago))), nil
 	}
-	for _, layout := range []string{"15:04", "15:04:05"} { // the last time that the clock showed it
-		if t, err := time.Parse(layout, text); err == nil {
-			at := time.Date(now.Year(), now.Month(), now.Day(), t.Hour(), t.Minute(), t.Second(), 0, now.Location())
-			if at.After(now) {
-				at = at.AddDate(0, 0, -1)
-			}
-			return clamp(at), nil
+	if at, ok := parseTimeOfDay(text, now); ok { // the last time that the clock showed it
+		if at.After(now) {
+			at = at.AddDate(0, 0, -1)
 		}
+		return clamp(at), nil
 	}
 	for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02T15", "2006-01-02"} {
 		for _, zone := range []string{"Z07:00", ""} {

@@ -1,6 +1,7 @@
 package tasklog
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -23,6 +24,28 @@ func TestParseLogTime(t *testing.T) {
 		}
 		if got != want {
 			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestRangeOfTimesOfDay(t *testing.T) {
+	now := time.Date(2026, 3, 2, 3, 28, 0, 0, time.UTC)
+	format := func(at int64) string { return time.Unix(0, at).UTC().Format("2 15:04") }
+	for _, c := range []struct{ since, until, want string }{
+		{"02:00", "03:00", "2 02:00 to 2 03:00"},
+		{"02:00", "04:30", "2 02:00 to 2 04:30"},
+		{"1h", "04:30", "2 02:28 to 2 04:30"},
+		{"23:00", "04:30", "1 23:00 to 2 04:30"},
+		{"04:00", "04:30", "1 04:00 to 1 04:30"},
+		{"03:00", "02:00", "swap them"},
+	} {
+		since, until, err := parseBounds(c.since, c.until, now)
+		got := format(since) + " to " + format(until)
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.HasSuffix(got, c.want) {
+			t.Errorf("-since %s -until %s: got %q, want %q", c.since, c.until, got, c.want)
 		}
 	}
 }
