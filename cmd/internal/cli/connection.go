@@ -177,7 +177,12 @@ func (e *UnreachableError) Error() string {
 	if !errors.Is(e.cause, syscall.ECONNREFUSED) && !errors.Is(e.cause, syscall.ENOENT) {
 		why = fmt.Sprintf(" (%v)", e.cause)
 	}
-	return fmt.Sprintf("cannot reach an agent at %s%s: start one with `cluster agent -dev`, or set CLUSTER_ADDR", e.Address, why)
+	remedy := "start one with `cluster agent -dev`, or set CLUSTER_ADDR"
+	if e.Address == DefaultAddress {
+		remedy = "log in to a cluster with `cluster login`, create one with `cluster init`, or start a local agent with `cluster agent -dev`; " +
+			"on a node, check `systemctl status cluster`"
+	}
+	return fmt.Sprintf("cannot reach an agent at %s%s: %s", e.Address, why, remedy)
 }
 
 // Unwrap returns the network error.
