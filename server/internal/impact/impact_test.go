@@ -295,11 +295,12 @@ func TestServiceOutcomes(t *testing.T) {
 				"unique stays-down 0/1: it is configured never to be replaced (disconnect { replace = false })",
 				"fenced fails-over 1/1 to b after 8m23s", "patient fails-over 1/1 to b"},
 		},
-		"system jobs are down only with their last allocation, and batch and stopped jobs are left out": {
+		"system jobs are down only with their last allocation, and batch jobs, test restores and stopped jobs are left out": {
 			setUp: func(c *testCluster) {
 				c.run("agent", "abc", jobType(cluster.JobTypeSystem))
 				c.run("proxy", "a", jobType(cluster.JobTypeSystem), only("a"))
 				c.run("report", "a", jobType(cluster.JobTypeBatch), only("a"))
+				c.run("db/backup-test-1", "a", only("a"), func(j *cluster.Job, _ *cluster.TaskGroup) { j.ParentID = "db" })
 				c.run("unplaced", "", only("a"))
 			},
 			want: []string{"proxy stays-down 0/1: it is a system job, and runs on no other node", "agent unaffected 2/3"},

@@ -33,7 +33,7 @@ func isRunning(sn *state.Snapshot, a *cluster.Allocation) bool {
 // runningServices returns the services by namespace and name.
 func runningServices(sn *state.Snapshot) (all []*service) {
 	for job := range sn.Jobs(cluster.AllNamespaces, "") {
-		if job.Stop || job.IsBatch() || job.Meta[cluster.MetaComposeOneOff] != "" {
+		if job.Stop || job.IsBatch() || job.IsBackupTest() || job.Meta[cluster.MetaComposeOneOff] != "" {
 			continue
 		}
 		byGroup := map[string]*service{}

@@ -29,7 +29,7 @@ func (o *observer) observeDeployments() {
 		}
 		if !known {
 			job := o.Snapshot.Job(d.Namespace, d.JobID)
-			if job == nil {
+			if job == nil || job.IsBackupTest() {
 				continue
 			}
 			r.Incident = jobIncident(job)

@@ -136,6 +136,16 @@ func TestFailedDeploymentHasItsUserAndExplainsItsExits(t *testing.T) {
 	}
 }
 
+func TestDeploymentOfATestRestoreIsNotAnIncident(t *testing.T) {
+	c := newTestCluster(t)
+	job := newJob("db", cluster.JobTypeService, 1)
+	job.ID, job.ParentID = job.BackupTestID(c.newID()), job.ID
+	job = c.submit(job)
+	c.commit(job, cluster.Plan{Deployments: []cluster.Deployment{{ID: c.newID(), Namespace: job.Namespace, JobID: job.ID,
+		JobCreateIndex: job.CreateIndex, Status: cluster.DeploymentRunning}}})
+	c.expect()
+}
+
 func TestFailingCronJobIsOneIncidentUntilALaunchSucceeds(t *testing.T) {
 	c := newTestCluster(t)
 	job := newJob("report", cluster.JobTypeBatch, 1)

@@ -183,7 +183,7 @@ func (p impactPrinter) volumeCounts(volumes []api.VolumeImpact) string {
 		return "?"
 	}
 	if n := lists.Count(volumes, func(v api.VolumeImpact) bool { return v.BackedUpAt.IsZero() }); n > 0 {
-		return fmt.Sprintf("%d (%d without a backup)", len(volumes), n)
+		return fmt.Sprintf("%d (%d without a backup elsewhere)", len(volumes), n)
 	}
 	return strconv.Itoa(len(volumes))
 }
