@@ -213,6 +213,10 @@ func RollbackTarget(sn *state.Snapshot, key Key, number int) (api.ProjectRevisio
 			before = min(before, r.RollbackTo)
 		}
 	}
+	if number == 0 && len(h.Revisions) == 0 {
+		return api.ProjectRevision{}, cluster.Errorf(cluster.CodeRejected,
+			"project %q has no revision, because only a successful deployment adds one: fix its files, and deploy them again", key.Name)
+	}
 	if number == 0 {
 		return api.ProjectRevision{}, cluster.Errorf(cluster.CodeRejected, "project %q has no revision before the one that it runs: choose a number from `%s`", key.Name, key.Command("history"))
 	}

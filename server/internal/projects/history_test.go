@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -148,6 +149,15 @@ func TestFailedFirstDeploymentIsNoRollbackTarget(t *testing.T) {
 			t.Errorf("the baseline is %v and the history %+v, want both empty", got, h)
 		}
 	})
+}
+
+func TestRollbackWithoutRevisionsDoesNotPointToTheHistory(t *testing.T) {
+	w := newWorld(t)
+	w.submit(shop, "web", "web:1")
+	_, err := RollbackTarget(w.store.Snapshot(), shop, 0)
+	if cluster.CodeOf(err) != cluster.CodeRejected || !strings.Contains(err.Error(), "only a successful deployment") {
+		t.Errorf("got %v, want the reason for the empty history", err)
+	}
 }
 
 // Version 0.3.0 has recorded no revisions.

@@ -289,7 +289,7 @@ func (s *session) warningsOf(run *api.ProjectRun) (lines []string) {
 func historyCommand(app *cli.App) *cli.Command {
 	return newCommand(app, cli.Spec{
 		Name: "history", Short: "list the revisions that a project can be rolled back to",
-		Long:    "Each deployment that changes a job adds a revision. `cluster project status` lists the failed ones.",
+		Long:    "Each successful deployment that changes a job adds a revision. `cluster project status` lists the failed ones.",
 		Example: "cluster project history shop", Flags: outputFlags(),
 	}, func(s *session) error {
 		revisions, _, err := s.client.ProjectRevisions(s.Ctx(), s.name, s.query())
@@ -299,7 +299,7 @@ func historyCommand(app *cli.App) *cli.Command {
 		case s.WantsStructured():
 			return s.PrintStructured(revisions)
 		case len(revisions) == 0:
-			s.Out.Line("Project %q has no revisions: its next deployment adds one", s.name)
+			s.Out.Line("Project %q has no revisions: its next successful deployment adds one", s.name)
 			return nil
 		}
 		rows := [][]string{{"Revision", "Deployed", "By", "Changed", "Source"}}
