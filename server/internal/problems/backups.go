@@ -22,6 +22,9 @@ func (f *finder) withRestore(p api.Problem, v *cluster.Volume) api.Problem {
 	if v.Lost(f.Snapshot.Node(v.Holder())) {
 		advice := volumes.AdviseRestore(f.Snapshot, v, f.Now)
 		p.Remedy, p.Command = p.Remedy+". The command "+advice.Text, advice.Command
+		if warning := volumes.DescribeUnreachableBackup(f.Snapshot, v); warning != "" {
+			p.Remedy += ". However, " + warning
+		}
 	}
 	return p
 }
@@ -99,7 +102,7 @@ func (f *finder) findLocalBackups() {
 	for _, d := range backups.FindLocalDirectories(f.Snapshot) {
 		node := f.nodeName(d.Node)
 		p := api.Problem{Code: api.ProblemBackupLocal, Severity: api.SeverityWarning, Object: node, NodeID: d.Node,
-			Title: "Backups of node " + node + " would be lost with it", CausedBy: f.downProblem(d.Node)}
+			Title: "Backups of node " + node + " would be lost with it"}
 		disk, whose := "on a disk of that node", "one of its volumes"
 		if d.OwnDisk {
 			disk = "on the same file system as the data"

@@ -85,3 +85,15 @@ func TestLocalBackupDirectoryIsOneProblemPerNode(t *testing.T) {
 	c.editVolume(1, func(_ *cluster.Volume, b *cluster.VolumeBackup) { b.Disk = cluster.BackupOnVolumeDisk })
 	c.expect(problem)
 }
+
+func TestRestoreAdviceWarnsOfABackupOnTheLostNode(t *testing.T) {
+	c := newBackupCluster(t)
+	c.editVolume(1, func(_ *cluster.Volume, b *cluster.VolumeBackup) { b.Disk = cluster.BackupOnLocalDisk })
+	c.editVolume(2, func(*cluster.Volume, *cluster.VolumeBackup) {})
+	c.setStatus(nodeA, cluster.NodeStatusDown)
+	found := c.expect("node-down", "  volume-unavailable critical: Volume data1", "  volume-unavailable critical: Volume data2", "backup-local")
+	const warning = "backup is on a disk of node a, which is down"
+	if !strings.Contains(found[1].Remedy, warning) || strings.Contains(found[2].Remedy, warning) {
+		t.Errorf("remedies = %q and %q, want the warning only in the first", found[1].Remedy, found[2].Remedy)
+	}
+}

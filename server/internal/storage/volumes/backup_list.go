@@ -104,6 +104,9 @@ func (m *Manager) ListBackups(ctx context.Context, client ArchiveClient, v *clus
 	listings := Search{Client: client}.list(ctx, sn, v, backups.Locations(sn, v))
 	holder.Wait()
 	mergeListings(stored, listings)
+	if warning := DescribeUnreachableBackup(sn, v); warning != "" {
+		stored.Warnings = append(stored.Warnings, warning)
+	}
 	if p, _ := backups.PolicyOf(sn, v); !p.Off && v.Lost(sn.Node(v.Holder())) {
 		stored.Schedule = p.DescribeSchedule()
 		stored.Recipients = BackupHosts(sn, []*cluster.Volume{v})[v.ID].Recipients
@@ -112,6 +115,16 @@ func (m *Manager) ListBackups(ctx context.Context, client ArchiveClient, v *clus
 		stored.Operation = op
 	}
 	return stored
+}
+
+// DescribeUnreachableBackup returns a warning if the volume's newest backup is on a disk of a node that
+// is down, and otherwise "". Other nodes can have an empty directory at the same path.
+func DescribeUnreachableBackup(sn *state.Snapshot, v *cluster.Volume) string {
+	h := v.History()
+	if node := sn.Node(h.NodeID); h.Newest == nil || h.Newest.Disk == "" || node != nil && node.Alive() {
+		return ""
+	}
+	return fmt.Sprintf("the newest backup is on a disk of node %s, which is down or was removed", replicas.NodeName(sn, h.NodeID))
 }
 
 // mergeListings adds the backups that the volume's own node has not listed. A location that no node

@@ -130,3 +130,17 @@ func (c *testCluster) addBackupBlock(node cluster.ID) {
 	cluster.BackupBlock{To: "s3://backups"}.SetAttributes(n.Attributes)
 	c.mustApply(&state.RegisterNode{Node: n})
 }
+
+func TestListWarnsOfABackupOnANodeThatIsDown(t *testing.T) {
+	c := newTestCluster(t)
+	c.addBackupBlock(nodeC)
+	v := *c.addData()
+	c.markDown(nodeA)
+	for writer, want := range map[cluster.ID]string{nodeA: "the newest backup is on a disk of node a, which is down or was removed", nodeC: ""} {
+		v.BackupHistory = &cluster.BackupHistory{NodeID: writer, Newest: &cluster.VolumeBackup{At: 1, Disk: cluster.BackupOnLocalDisk}}
+		stored := c.manager.ListBackups(t.Context(), fakeArchives{}, &v)
+		if got := strings.Join(stored.Warnings, "; "); got != want || len(stored.Backups) != 2 {
+			t.Errorf("got %d backups and the warning %q, want 2 and %q", len(stored.Backups), got, want)
+		}
+	}
+}
