@@ -260,6 +260,9 @@ func (r *testRun) findParts(ctx context.Context) error {
 	first, err := r.findPart(ctx, r.Volume, func(b api.StoredBackup) bool {
 		return b.Name == r.Backup || r.Backup == "" && !timeutil.IsFromTheFuture(b.At, now)
 	})
+	if err == nil && r.Backup == "" && first.sources == nil && len(first.listed) > 0 { // the clock was set back
+		first, err = r.findPart(ctx, r.Volume, func(api.StoredBackup) bool { return true })
+	}
 	newest := r.Volume.History().Newest
 	switch {
 	case err != nil:

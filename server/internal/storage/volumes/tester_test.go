@@ -44,6 +44,7 @@ type testerKnobs struct {
 	unreachable       bool // the copy's node refuses connections
 	fillsDisk         bool // the node has no space once a dump is being loaded
 	expiries          int  // how many reads fail because retention has deleted the backup
+	future            bool // the backup is from a clock that was ahead
 }
 
 func newTesterWorld(t *testing.T, knobs testerKnobs) *testerWorld {
@@ -78,7 +79,11 @@ func (w *testerWorld) List(context.Context, cluster.ID, api.ArchiveRequest) ([]a
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	name := "nightly" + strings.Repeat("+", w.expired)
-	return []api.StoredBackup{{Name: name, At: time.Unix(int64(1+w.expired), 0), Dump: w.knobs.dump}}, nil
+	at := time.Unix(int64(1+w.expired), 0)
+	if w.knobs.future {
+		at = at.AddDate(100, 0, 0)
+	}
+	return []api.StoredBackup{{Name: name, At: at, Dump: w.knobs.dump}}, nil
 }
 
 func (w *testerWorld) Open(_ context.Context, _ cluster.ID, _ api.Route, _ api.ArchiveRequest) (io.ReadCloser, error) {
@@ -217,6 +222,7 @@ func TestResultSaysWhatWasCheckedAndNothingIsLeft(t *testing.T) {
 		unrecorded       bool
 	}{
 		"no service": {want: "restored 4 B in 10ms; no service was started"},
+		"future":     {knobs: testerKnobs{future: true}, want: "restored 4 B"},
 		"sample":     {req: api.BackupTestRequest{Sample: true}, service: true, want: "nothing was restored"},
 		"no space":   {knobs: testerKnobs{full: true}, service: true, want: "nothing was restored; a restore needs 100 B"},
 		"command skipped": {knobs: testerKnobs{full: true}, req: api.BackupTestRequest{Command: []string{"x"}}, service: true,
