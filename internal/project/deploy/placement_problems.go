@@ -112,9 +112,19 @@ func (c placementContext) failureProblems(job *cluster.Job, group string, failur
 	}
 	if len(problems) == 0 {
 		code, text := describeFailure(failure, job.Namespace)
-		add(code, at, "no node can run it: "+text+c.note)
+		add(code, at, failureSummary(failure)+": "+text+c.note)
 	}
 	return problems
+}
+
+// failureSummary allows for the nodes that are excluded only because they get another replica.
+func failureSummary(failure cluster.AllocMetric) string {
+	if slices.ContainsFunc(failure.Filtered(), func(r cluster.Rejection) bool {
+		return r.Code == cluster.PlacementDistinctHosts || r.Code == cluster.PlacementDistinctProperty
+	}) {
+		return "not all of its replicas can run"
+	}
+	return "no node can run it"
 }
 
 func (c placementContext) describePort(r cluster.PlacementReason) string {

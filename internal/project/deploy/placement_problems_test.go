@@ -50,6 +50,8 @@ func TestCommonMistakesGetOneMessageInComposeTerms(t *testing.T) {
 					"run fewer replicas, or route a host name to it with x-cluster: { host: … }"},
 			{memory, nil, "services.web.mem_reservation: no node can run it: it reserves 900.0 GiB of memory, " +
 				"and no suitable node has more than 2.0 GiB free: lower the reservation, or add a node"},
+			{filteredBy(cluster.PlacementReason{Code: cluster.PlacementDistinctHosts}), nil, "services.web: not all of its replicas can run: " +
+				"its placement rules keep replicas apart, and too few nodes are suitable: run fewer replicas, or add a node"},
 			{constraint("${node.unique.name}", "n9"), nil,
 				"services.web.x-cluster.node: no node can run it: no ready node has the name \"n9\": `cluster node status` lists the nodes"},
 			{constraint("${meta.disk}", "ssd"), nil, "services.web.deploy.placement.constraints: no node can run it: " +
