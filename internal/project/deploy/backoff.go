@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -64,4 +65,25 @@ type restartWait struct {
 	alloc    cluster.ID
 	task     string
 	restarts uint32
+}
+
+// startAutoRevert fails the deployment of a job in a crash loop, if the servers then roll it back. They would
+// otherwise wait for its healthy_deadline. deployment can be nil.
+func (e *Engine) startAutoRevert(ctx context.Context, j *startingJob, deployment *cluster.Deployment) {
+	if deployment == nil || deployment.Status != cluster.DeploymentRunning || !project.AutoReverts(j.job) {
+		return
+	}
+	versions, _, err := e.client.JobVersions(ctx, j.id, e.query())
+	if err == nil && !slices.ContainsFunc(versions, func(v *cluster.Job) bool { return v.Stable && v.Version < j.job.Version }) {
+		return
+	}
+	var response *api.DeploymentUpdateResponse
+	if err == nil {
+		response, err = e.client.FailDeployment(ctx, deployment.ID, e.query())
+	}
+	if err != nil {
+		e.warn(warning("service %q is rolled back only at its deadline: fail its deployment: %v", j.services[0], err))
+	} else if response.RevertedJobVersion != nil {
+		e.warn(warning("service %q is in a crash loop, and is being rolled back automatically", j.services[0]))
+	}
 }

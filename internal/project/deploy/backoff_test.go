@@ -27,6 +27,17 @@ func (c *fakeClient) RestartAllocation(ctx context.Context, id cluster.ID, r clu
 	})
 }
 
+func (c *fakeClient) FailDeployment(ctx context.Context, id cluster.ID, _ api.Query) (*api.DeploymentUpdateResponse, error) {
+	return new(api.DeploymentUpdateResponse), c.write(ctx, "fail deployment", func() error {
+		for _, j := range c.jobs {
+			if len(j.deployments) > 0 && j.deployments[0].ID == id {
+				j.deployments[0].Status = cluster.DeploymentFailed
+			}
+		}
+		return nil
+	})
+}
+
 func (a *fakeAlloc) backOff(restarts uint32, delay time.Duration) {
 	a.TaskStates = map[string]cluster.TaskStateView{a.TaskGroup: {State: cluster.TaskPending, Restarts: restarts, Events: []cluster.TaskEventView{
 		{Type: cluster.EventTerminated.String(), Facts: &cluster.EventDetails{ExitCode: 1}},
@@ -90,6 +101,30 @@ func TestUpEndsAnEarlierBackoffOnce(t *testing.T) {
 			err := f.newRun().up()
 			if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) || f.starts["shop-db"] != 2 {
 				t.Errorf("%s: error %v after %d starts, want %q after 2", fate, err, f.starts["shop-db"], want)
+			}
+		})
+	}
+}
+
+func TestCrashLoopFailsTheDeploymentOnlyIfThatRollsItBack(t *testing.T) {
+	for _, c := range []struct {
+		action string
+		images []string
+		want   string
+	}{
+		{"rollback", []string{"app", "loop"}, cluster.DeploymentFailed},
+		{"rollback", []string{"loop"}, cluster.DeploymentRunning},
+		{"pause", []string{"app", "loop"}, cluster.DeploymentRunning},
+	} {
+		simulate(t, func(t *testing.T, f *fixture) {
+			f.registry["loop"] = newDigest
+			var err error
+			for _, image := range c.images {
+				f.write("compose.yaml", "services:\n  web: {image: "+image+", restart: always, deploy: {update_config: {failure_action: "+c.action+"}}}\n")
+				err = f.newRun().up()
+			}
+			if got := f.jobs["shop-web"].deployments[0].Status; got != c.want || err == nil || !strings.Contains(err.Error(), "keeps exiting") {
+				t.Errorf("%+v: the deployment is %s, and the error is %v", c, got, err)
 			}
 		})
 	}

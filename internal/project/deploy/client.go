@@ -64,6 +64,7 @@ type Reader interface {
 type Writer interface {
 	RegisterJob(ctx context.Context, job *cluster.Job, o api.RegisterOptions) (*api.JobRegisterResponse, error)
 	DeregisterJob(ctx context.Context, id string, purge bool, q api.Query) (*api.JobDeregisterResponse, error)
+	FailDeployment(ctx context.Context, id cluster.ID, q api.Query) (*api.DeploymentUpdateResponse, error)
 	StopAllocation(ctx context.Context, id cluster.ID, q api.Query) (*api.AllocStopResponse, error)
 	Restart(ctx context.Context, r api.Restart, a api.AllocListStub) error
 	RestartAllocation(ctx context.Context, id cluster.ID, r cluster.AllocRestartRequest, q api.Query) error

@@ -154,6 +154,7 @@ type Progress struct {
 	Completed bool   // they have exited with code 0
 	Exited    bool   // at least one has
 	Failure   string // why it will not become healthy without help, or ""
+	CrashLoop bool   // the failure is that a container keeps restarting
 }
 
 // Meets reports whether the condition of a dependency holds.
@@ -179,12 +180,13 @@ func Assess(containers []Container, wanted int, deployment *cluster.Deployment, 
 	p := Progress{Started: all, Healthy: all, Completed: all}
 	for _, c := range containers {
 		if c.hookFailure != "" {
-			return Progress{Failure: c.ContainerName + ": " + c.hookFailure}
+			return Progress{Failure: c.ContainerName + ": " + c.hookFailure, CrashLoop: c.State == Restarting}
 		}
 		done, looping := c.State == Exited && c.ExitCode == 0, c.backedOff || c.Restarts-restartsBefore[c.AllocID] >= CrashLoopRestarts
 		p.Started = p.Started && c.State != Created && c.State != Lost && (c.State == Running || c.ExitCode != exitNotStarted)
 		p.Healthy = p.Healthy && (done || c.State == Running && (c.Health == "" || c.Health == Healthy))
 		p.Completed, p.Exited = p.Completed && done, p.Exited || done
+		p.CrashLoop = p.CrashLoop || looping
 		switch {
 		case c.ExitCode == exitNotStarted && (c.State == Exited || c.State == Restarting && looping):
 			p.Failure = c.ContainerName + " could not start"

@@ -28,7 +28,7 @@ func TestAssess(t *testing.T) {
 		{with(Exited, "", 3, 0), "", Progress{Started: true, Failure: "c exited with code 3"}},
 		{with(Exited, "", exitNotStarted, 0), "", Progress{Failure: "c could not start"}},
 		{with(Restarting, "", 1, CrashLoopRestarts-1), "", Progress{Started: true}},
-		{with(Restarting, "", 1, CrashLoopRestarts), "", Progress{Started: true, Failure: "c keeps exiting with code 1"}},
+		{with(Restarting, "", 1, CrashLoopRestarts), "", Progress{Started: true, Failure: "c keeps exiting with code 1", CrashLoop: true}},
 	} {
 		var d *cluster.Deployment
 		if c.deployment != "" {

@@ -240,6 +240,8 @@ func (c *fakeCluster) startLocked(j *fakeJob, a *fakeAlloc) {
 		if !a.job.IsBatch() {
 			j.deployments[0].Status = cluster.DeploymentFailed
 		}
+	case strings.HasPrefix(fmt.Sprint(a.group().Tasks[0].Config["image"]), "loop@"):
+		a.backOff(5, 16*time.Second)
 	case a.job.IsBatch():
 		c.after(batchTime, func() { c.exitLocked(a, cluster.ClientComplete) })
 	case a.job == j.versions[0] && !slices.ContainsFunc(j.allocs, func(a *fakeAlloc) bool { return a.ClientStatus == cluster.ClientPending }):

@@ -37,6 +37,13 @@ func (c fencedClient) DeregisterJob(ctx context.Context, id string, purge bool, 
 	return c.writer.DeregisterJob(ctx, id, purge, q)
 }
 
+func (c fencedClient) FailDeployment(ctx context.Context, id cluster.ID, q api.Query) (*api.DeploymentUpdateResponse, error) {
+	if err := c.lock.renew(ctx); err != nil {
+		return nil, err
+	}
+	return c.writer.FailDeployment(ctx, id, q)
+}
+
 func (c fencedClient) StopAllocation(ctx context.Context, id cluster.ID, q api.Query) (*api.AllocStopResponse, error) {
 	if err := c.lock.renew(ctx); err != nil {
 		return nil, err

@@ -110,6 +110,9 @@ func (e *Engine) observe(ctx context.Context, j *startingJob) error {
 		e.reportProgress(j, service, e.assessService(ctx, j, service, replicas, wanted, s.Deployment))
 		unplaced = unplaced || len(replicas) < wanted
 	}
+	if slices.ContainsFunc(j.services, func(service string) bool { return j.progress[service].CrashLoop }) {
+		e.startAutoRevert(ctx, j, s.Deployment)
+	}
 	if !unplaced || !s.HasEval(cluster.EvalBlocked) && !j.job.IsSystem() {
 		j.blockedSince = time.Time{}
 	} else if j.blockedSince.IsZero() {
