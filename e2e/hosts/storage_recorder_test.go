@@ -213,6 +213,15 @@ func (w *workload) awaitReplication(what string, holds func(*cluster.Replication
 func (w *workload) awaitPair() (primary, secondary *guest) {
 	w.t.Helper()
 	w.awaitNodes()
+	// The record can still be from before a short fault. Once a new write is acknowledged, either both
+	// replicas have it, or the record shows that they do not.
+	before := w.sent.Load()
+	w.await("a write", func(context.Context) error {
+		if w.writerSince(before) == nil {
+			return errors.New("none was acknowledged")
+		}
+		return nil
+	})
 	r := w.awaitReplication("replicas in sync", func(r *cluster.Replication) bool {
 		_, condition := volumestatus.Summary(r)
 		return condition == cluster.ConditionHealthy
