@@ -88,6 +88,7 @@ func TestReleasedPlacementKeys(t *testing.T) {
 		`host volume "v" is on node a, which is being drained`:  onNode(UnavailableDraining),
 		`host volume "v" is on node a, which takes nothing new`: onNode(UnavailableIneligible),
 		`host volume "v" is on node a, which is gone`:           onNode(UnavailableRemoved),
+		`host volume "v" is on node a, which is unreachable`:    onNode(UnavailableUnreachable),
 
 		`host volume "v" that the instance used before is on node a, which no longer offers it`: {
 			Code: PlacementVolumeClaimed, Volume: "v", Node: "a", NodeState: UnavailableVolumeGone},

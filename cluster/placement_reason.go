@@ -66,6 +66,8 @@ const (
 	UnavailableRemoved    Unavailability = "removed"
 	UnavailableVolumeGone Unavailability = "volume_gone" // the node no longer offers a claimed volume
 	UnavailableDiskFailed Unavailability = "disk_failed" // the disk of the node, or of the volume, has failed
+	// UnavailableUnreachable is a ready node that gossip reports dead. Only the scheduler knows it.
+	UnavailableUnreachable Unavailability = "unreachable"
 )
 
 // Unavailability returns why the node accepts no allocations, or "" if it does.

@@ -167,6 +167,8 @@ func (r PlacementReason) volumeNodeAdvice() string {
 		return fmt.Sprintf("it is waiting for that disk: `cluster node status %s` shows the failure", r.Node)
 	case r.NodeState == UnavailableIneligible:
 		return fmt.Sprintf(waiting+": make the node eligible with `cluster node eligibility -enable %s`", r.Node)
+	case r.NodeState == UnavailableUnreachable:
+		return waiting + ": it does not respond to gossip; if that lasts, check that the host is up and its gossip port is open"
 	case claimed && r.NodeState == UnavailableDraining:
 		return fmt.Sprintf("it stays there until the drain deadline, then waits for the node: "+
 			"`cluster volume move %s -to NODE` moves it to another node, and `cluster node drain -enable -force %s` stops it now",

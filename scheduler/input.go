@@ -89,6 +89,8 @@ type Node struct {
 	Emptied bool
 	// LowOnMemory is set while the node reports that its memory is used up, whatever is reserved.
 	LowOnMemory bool
+	// Unreachable is set if the node is ineligible only because gossip reports it dead.
+	Unreachable bool
 	// InMaintenance is set if its drain is part of a maintenance, and Awaited until the time stated for
 	// that has passed; see maintenance.go.
 	InMaintenance, Awaited bool

@@ -146,13 +146,16 @@ func (p *planner) volumeOnNode(code cluster.PlacementCode, volume string, node c
 	if at < 0 {
 		return &rejection{Code: code, Volume: volume, Node: node.Short(), NodeState: cluster.UnavailableRemoved}
 	}
-	return &rejection{Code: code, Volume: volume, Node: p.nodes[at].Name, NodeState: p.volumeUnavailability(p.nodes[at].Node, volume)}
+	return &rejection{Code: code, Volume: volume, Node: p.nodes[at].Name, NodeState: p.volumeUnavailability(&p.nodes[at], volume)}
 }
 
 // volumeUnavailability returns why the node accepts no allocations that need its volume, or "".
-func (p *planner) volumeUnavailability(n *cluster.Node, volume string) cluster.Unavailability {
+func (p *planner) volumeUnavailability(n *Node, volume string) cluster.Unavailability {
 	if n.Alive() && n.FailedVolume(p.in.Job.Namespace, volume) != nil {
 		return cluster.UnavailableDiskFailed
+	}
+	if n.Unreachable {
+		return cluster.UnavailableUnreachable
 	}
 	return n.Unavailability()
 }
@@ -182,7 +185,7 @@ func (p *planner) locateVolume(name string) volumeLocation {
 		if _, _, exists := p.volumes.onNode(n, name); !exists {
 			continue
 		}
-		switch available := p.volumeUnavailability(n, name) == ""; {
+		switch available := p.volumeUnavailability(&p.nodes[i], name) == ""; {
 		case available && w.open:
 			w.reason = otherRejection(fmt.Sprintf("host volume %q is on other nodes", name))
 		case available || !w.open:

@@ -199,9 +199,20 @@ func (p *Planner) schedulerInput(snapshot *state.Snapshot, eval *cluster.Evaluat
 // gossip: its allocations cannot run elsewhere, and a node that it skips leaves no blocked evaluation
 // to retry when gossip finds that node alive.
 func (p *Planner) schedulerNodes(snapshot *state.Snapshot, key cluster.JobKey, job *cluster.Job) []scheduler.Node {
+	nodes := p.previewNodes(snapshot, key, job)
+	if job == nil || !job.IsSystem() {
+		nodes = p.excludeGossipDead(nodes)
+	}
+	return nodes
+}
+
+// previewNodes is like schedulerNodes, but includes the ready nodes that gossip reports dead. After a
+// partition, a node is ready seconds before gossip finds it. A deployment waits for that, so its plan
+// must not fail.
+func (p *Planner) previewNodes(snapshot *state.Snapshot, key cluster.JobKey, job *cluster.Job) []scheduler.Node {
 	nodes := p.overlay.nodes(snapshot, key)
 	if job == nil || !job.IsSystem() {
-		nodes = p.markLowMemory(p.excludeGossipDead(nodes))
+		nodes = p.markLowMemory(nodes)
 	}
 	return p.addSilenceDurations(nodes, time.Now())
 }
@@ -301,7 +312,7 @@ func (p *Planner) excludeGossipDead(nodes []scheduler.Node) []scheduler.Node {
 		if members[nodes[i].ID].State == cluster.MemberDead && nodes[i].Ready() {
 			closed := *nodes[i].Node
 			closed.SchedulingEligibility = cluster.NodeIneligible
-			nodes[i].Node = &closed
+			nodes[i].Node, nodes[i].Unreachable = &closed, true
 		}
 	}
 	return nodes
@@ -450,7 +461,11 @@ func (p *Planner) Preview(snapshot *state.Snapshot, job *cluster.Job, eval *clus
 
 // PreviewWithVolumes is like Preview, with scheduler.Input.VolumeCounts.
 func (p *Planner) PreviewWithVolumes(snapshot *state.Snapshot, job *cluster.Job, eval *cluster.Evaluation, counts map[cluster.ID]int) scheduler.Preview {
-	in := p.inputWithNodes(snapshot, eval, p.schedulerNodes(snapshot, jobOf(eval), job))
+	nodes := p.previewNodes
+	if eval.TriggeredBy == cluster.TriggerNodeDrain { // a drain stops allocations that have no node to move to
+		nodes = p.schedulerNodes
+	}
+	in := p.inputWithNodes(snapshot, eval, nodes(snapshot, jobOf(eval), job))
 	in.VolumeCounts = counts
 	in.Job, in.Config = job, p.schedulerConfig(snapshot, job)
 	in.Volumes, in.Claims = volumesAndClaims(snapshot, job)

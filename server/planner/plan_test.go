@@ -272,3 +272,49 @@ func TestNodeThatIsDeadInGossipLosesNoPlacement(t *testing.T) {
 		}
 	}
 }
+
+// newStateWithGossipDeadNode returns a ready node that gossip reports dead, and a job that needs its volume.
+func newStateWithGossipDeadNode(t *testing.T) (*testState, *Planner, *cluster.Job) {
+	l, node := newTestState(t), newNode(nodeID, "one")
+	node.Attributes = map[string]string{"driver.raw_exec.host_volumes": "1", cluster.AttributeDynamicVolumes: "1"}
+	l.apply(&state.RegisterNode{At: 1, Node: node})
+	l.apply(&state.NodeStatus{At: 1, ID: nodeID, Status: cluster.NodeStatusReady})
+	l.apply(&state.SwapVolumes{Volumes: []*cluster.Volume{{ID: cluster.ID{7}, Namespace: "default", Name: "data", NodeID: nodeID, State: cluster.VolumeReady}}})
+	job := newJob("db", 1, 100)
+	job.TaskGroups[0].Volumes = map[string]*cluster.VolumeRequest{"data": {Name: "data", Type: "host", Source: "data"}}
+	p, _ := l.planner()
+	p.config.Members = func() map[cluster.ID]cluster.Member {
+		return map[cluster.ID]cluster.Member{nodeID: {State: cluster.MemberDead}}
+	}
+	return l, p, job
+}
+
+func TestPreviewCountsAReadyNodeThatIsDeadInGossipUnlessItIsOfADrain(t *testing.T) {
+	for trigger, want := range map[string]int{cluster.TriggerJobRegister: 1, cluster.TriggerNodeDrain: 0} {
+		l, p, job := newStateWithGossipDeadNode(t)
+		eval := job.NewEval(cluster.ID{1}, trigger, time.Now())
+		if got := len(p.Preview(l.Snapshot(), job, &eval).Plan.Places); got != want {
+			t.Errorf("%s: %d placements, want %d", trigger, got, want)
+		}
+	}
+}
+
+func TestNodeThatIsDeadInGossipIsNotReportedAsIneligible(t *testing.T) {
+	l, p, job := newStateWithGossipDeadNode(t)
+	l.register(job)
+	for eval := range l.Snapshot().PendingEvals() {
+		if err := p.planOne(t.Context(), eval.ID, new(blockedEvals)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var got []string
+	for eval := range l.Snapshot().BlockedEvals() {
+		for _, r := range eval.FailedTGAllocs[job.TaskGroups[0].Name].Filtered() {
+			got = append(got, r.Text()+": "+r.Advice("default"))
+		}
+	}
+	const want = `host volume "data" is on node one, which is unreachable: it is waiting for that node: it does not respond to gossip`
+	if len(got) != 1 || !strings.HasPrefix(got[0], want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
